@@ -42,6 +42,7 @@ mod running;
 mod scratch;
 mod secret_file;
 mod server_failure;
+mod service_address;
 #[cfg(test)]
 mod service_files;
 mod shared_args;

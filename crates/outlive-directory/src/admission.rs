@@ -14,7 +14,7 @@ use crate::error::{RunError, broken};
 use crate::files::names_in;
 use crate::history::{History, Point};
 use crate::marker::{self, Found, State};
-use crate::replica::{FOREIGN, Replica};
+use crate::replica::{FOREIGN, Replica, Trust};
 use crate::reserved::{HISTORY, is_reserved_name};
 use crate::snapshot::Snapshot;
 use crate::tree::Tree;
@@ -110,6 +110,12 @@ impl Admission {
     /// was interrupted.
     pub(crate) fn may_be_whole(&self) -> bool {
         !self.is_empty && !matches!(&self.found, Found::Stated(state) if state.is_partial)
+    }
+
+    /// `None` if all its files have to be read, or are set aside.
+    pub(crate) fn trust(&self) -> Option<Trust> {
+        let state = self.state().filter(|_| self.doubt.is_none())?;
+        Some(Trust::of(state, self.replaced_at.is_none()))
     }
 
     /// How far the directory had come.

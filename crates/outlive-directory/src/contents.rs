@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use outlive::Error;
 use outlive::writing::Saving;
@@ -18,7 +19,7 @@ use rustix::io::Errno;
 use crate::change::{FileId, is_zero};
 use crate::chunks::{Chunk, Free, Table, sum};
 use crate::journal::Journal;
-use crate::replica::{ALTERED, Replica, read_full};
+use crate::replica::{Replica, Source};
 use crate::snapshot::{Changes, Outline};
 
 /// So much of a file is read in one call, unless a chunk is larger. The file cannot change
@@ -33,13 +34,13 @@ pub(crate) struct Contents<'a> {
     journal: &'a Journal,
     saving: &'a mut Saving,
     free: Free,
-    /// The snapshot before, if all changes since then are known.
-    known: Option<&'a Table>,
+    source: Source<'a>,
     /// Chunks that are not written yet, for neighbouring places from `first` on.
     pending: Vec<u8>,
     first: u32,
     chunk_bytes: u64,
-    written: u64,
+    /// Counts the bytes that are written.
+    written: &'a AtomicU64,
 }
 
 /// Chunks that were read from a file.
@@ -56,7 +57,8 @@ impl<'a> Contents<'a> {
         journal: &'a Journal,
         saving: &'a mut Saving,
         free: Free,
-        known: Option<&'a Table>,
+        source: Source<'a>,
+        written: &'a AtomicU64,
     ) -> Self {
         Self {
             chunk_bytes: replica.tree().chunk_bytes(),
@@ -64,16 +66,11 @@ impl<'a> Contents<'a> {
             journal,
             saving,
             free,
-            known,
+            source,
             pending: Vec::new(),
             first: 0,
-            written: 0,
+            written,
         }
-    }
-
-    /// Bytes that were written.
-    pub(crate) fn written(&self) -> u64 {
-        self.written
     }
 
     /// Writes what has changed since the snapshot `before`. Returns the chunks of the new one.
@@ -98,18 +95,7 @@ impl<'a> Contents<'a> {
     /// The chunks of a file of which some have changed.
     fn changed(&mut self, changes: &Changes, old: &[Chunk]) -> io::Result<Arc<[Chunk]>> {
         let end = changes.size.div_ceil(self.chunk_bytes);
-        let is_changed = |chunk: &Chunk| {
-            let behind = changes.chunks.partition_point(|range| range.end <= chunk.index);
-            changes
-                .chunks
-                .get(behind)
-                .is_some_and(|range| range.start <= chunk.index)
-        };
-        let mut chunks: Vec<_> = old
-            .iter()
-            .filter(|chunk| chunk.index < end && !is_changed(chunk))
-            .copied()
-            .collect();
+        let mut chunks = changes.unchanged(old, self.chunk_bytes);
         for range in &changes.chunks {
             let mut left = range.start..range.end.min(end);
             while let Some(read) = self.read(changes.file, &left)? {
@@ -184,7 +170,7 @@ impl<'a> Contents<'a> {
         }
         let bytes = std::mem::take(&mut self.pending);
         let offset = u64::from(self.first) * self.chunk_bytes;
-        self.written += bytes.len() as u64;
+        self.written.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.saving.write_raw(offset, bytes).map_err(io::Error::other)
     }
 
@@ -213,37 +199,11 @@ impl<'a> Contents<'a> {
             return Ok(None);
         }
         let count = (range.end - index).min((READ_BYTES / self.chunk_bytes).max(1));
-        let mut bytes = vec![0; usize::try_from(count).unwrap_or(usize::MAX) * self.length()];
-        let read = read_full(&handle, &mut bytes, index * self.chunk_bytes);
-        let read = read.map_err(|error| self.replica.failed_to_read(file, error))?;
+        let bytes = self
+            .replica
+            .read_locked(file, index..index + count, self.source)?;
         // The file may have become shorter.
-        bytes.truncate(read.next_multiple_of(self.length()));
-        let read = Read { index, bytes };
-        if self.is_damaged(file, &read) {
-            return Err(self.replica.spoil_contents(file, ALTERED));
-        }
-        Ok(Some(read).filter(|read| !read.bytes.is_empty()))
-    }
-
-    /// Whether chunks differ from what was written to them, or else from the last snapshot.
-    fn is_damaged(&self, file: FileId, read: &Read) -> bool {
-        let tree = self.replica.tree();
-        // Changes of a file without a name are not noted for any snapshot.
-        let Ok(node) = tree.place(file).and_then(|_| tree.node(file)) else {
-            return false;
-        };
-        let saved_sum = |index| {
-            let known = self
-                .known
-                .filter(|it| !node.changed_chunks.has(index, it.sequence))?;
-            let chunks = known.files.get(&file)?;
-            let at = chunks.binary_search_by_key(&index, |chunk| chunk.index).ok()?;
-            Some(chunks[at].sum)
-        };
-        let mut chunks = read.bytes.chunks(self.length()).zip(read.index..);
-        chunks.any(|(bytes, index)| {
-            node.written.contradicts(index, bytes) || saved_sum(index).is_some_and(|it| it != sum(bytes))
-        })
+        Ok(Some(Read { index, bytes }).filter(|read| !read.bytes.is_empty()))
     }
 }
 

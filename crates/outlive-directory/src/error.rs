@@ -109,9 +109,17 @@ pub enum RunError {
         /// The region's name.
         region: String,
     },
+    /// Another host has begun to fill the region, and has served meanwhile.
+    #[error(
+        "{host} is still filling the region, and only that host has the program's writes. If it is permanently lost, start a host that has other files once with --adopt"
+    )]
+    Filling {
+        /// That host's name.
+        host: String,
+    },
     /// The directory is to fill an empty region, but its host was interrupted while it fetched it,
     /// or has crashed before its disk had everything.
-    #[error("{} may be incomplete, since this host crashed, or was interrupted while it fetched the files: keep the region if it has them (--replace), or start first on a host that ran or followed the program to its end. If no host has more, remove {MARKER} there to use it anyway", dir.display())]
+    #[error("{} may be incomplete, since this host crashed, or was interrupted while it fetched or verified the files: keep the region if it has them (--replace), or start first on a host that ran or followed the program to its end. If no host has more, remove {MARKER} there to use it anyway", dir.display())]
     Partial {
         /// The directory.
         dir: PathBuf,

@@ -1,5 +1,6 @@
 //! The standby's side: a directory that follows a region.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,14 +12,15 @@ use outlive::{Backup, Error, Set, SetKind};
 
 use crate::admission::{Admission, ends_with_loss, history_after, history_in, history_of, history_with};
 use crate::change::{Change, FileId, changes, note_in};
-use crate::chunks::{Places, Table};
+use crate::chunks::{Chunk, Places, Table};
 use crate::error::{RunError, broken, naming};
+use crate::filler::Filler;
 use crate::history::{History, Point};
 use crate::instructions::Instructions;
 use crate::options::Keeping;
 use crate::outcome::Outcome;
 use crate::patrol::{Finding, Patrol};
-use crate::replica::{Expendable, Replica, Surveyed};
+use crate::replica::{Expendable, Replica, Surveyed, read_run};
 use crate::snapshot::Snapshot;
 use crate::surroundings::Surroundings;
 use crate::tree::Tree;
@@ -26,6 +28,9 @@ use crate::tree::Tree;
 /// A set that was read this long before a later read is taken to be committed. If the region loses
 /// it, this host refuses to go on. If it loses a newer one, this host sets its files aside.
 const COMMITS_WITHIN: Duration = Duration::from_secs(1);
+
+/// For so long one look verifies the files that the start has not read.
+const VERIFIES_FOR: Duration = Duration::from_millis(10);
 
 /// A directory that follows a region. Feed it with the sets that a [`Backup`] reads, in their
 /// order. With [`Follow::Updates`](outlive::reading::Follow::Updates) it reads only one snapshot. A
@@ -36,7 +41,7 @@ pub struct Follower {
     replica: Replica,
     region: RegionId,
     /// The contents of files, to which snapshots refer.
-    contents: RawRegion,
+    contents: RefCell<RawRegion>,
     /// Sequence of the snapshot from which the directory was restored.
     restored_from: u64,
     fetched_bytes: u64,
@@ -75,6 +80,8 @@ pub(crate) struct Base {
     pub(crate) surroundings: Surroundings,
     /// The history up to there.
     pub(crate) before: History,
+    /// The region gets the files while the owner serves.
+    pub(crate) is_filling: bool,
 }
 
 impl Follower {
@@ -108,7 +115,7 @@ impl Follower {
         Ok(Self {
             replica,
             region,
-            contents,
+            contents: contents.into(),
             restored_from: 0,
             fetched_bytes: 0,
             sequence: 0,
@@ -192,11 +199,12 @@ impl Follower {
     /// Reads the contents of files over a new connection, which reaches all of a region that has
     /// grown. After [`RunError::Outdated`], the next snapshot then fetches only what is missing.
     pub fn reconnect(&mut self, backup: &mut Backup) -> Result<(), RunError> {
-        self.contents = backup.raw_part()?;
+        self.contents = backup.raw_part()?.into();
         Ok(())
     }
 
-    /// Looks for files that another process has changed. Call it many times a second.
+    /// Looks for files that another process has changed, and verifies some of those that the start
+    /// has not read. Call it many times a second.
     ///
     /// # Errors
     /// [`RunError::Differs`].
@@ -205,8 +213,17 @@ impl Follower {
             self.patrol
                 .look(&self.replica)
                 .map_err(|error| RunError::at(self.replica.dir(), error))?;
+            let (began, source) = (Instant::now(), |run: &[Chunk], bytes: &mut [u8]| {
+                self.fetch(run, bytes)
+            });
+            // After an error, the next look tries again, unless it was damage.
+            while began.elapsed() < VERIFIES_FOR && self.replica.verify_some(&source).unwrap_or(false) {}
         }
         self.check_undamaged()
+    }
+
+    fn fetch(&self, run: &[Chunk], bytes: &mut [u8]) -> Result<bool, Error> {
+        read_run(&mut self.contents.borrow_mut(), run, bytes)
     }
 
     fn check_undamaged(&self) -> Result<(), RunError> {
@@ -298,9 +315,10 @@ impl Follower {
                     is_whole = true;
                 }
                 _ if !is_whole => {
-                    return Err(RunError::NoSnapshot {
-                        sequence: set.sequence,
-                    });
+                    let sequence = set.sequence;
+                    return Err(
+                        Filler::named_in(set).map_or(RunError::NoSnapshot { sequence }, RunError::from)
+                    );
                 }
                 _ if set.sequence <= self.sequence => continue,
                 _ => {}
@@ -318,7 +336,7 @@ impl Follower {
         }
         self.settle()?;
         (self.is_whole, self.is_precious, self.outdated) = (is_whole, is_whole, None);
-        self.mark_partial(!is_whole)?;
+        self.mark_partial(!is_whole || self.replica.is_doubtful())?;
         self.note_progress()
             .map_err(|error| RunError::at(self.replica.dir(), error))
     }
@@ -407,12 +425,17 @@ impl Follower {
     /// has failed shows that an owner has the files, and may outdate every survey as well.
     fn survey(&mut self, outcome: &Outcome<'_>) -> Result<Surveyed, RunError> {
         let sequence = outcome.sources.table.sequence;
-        if !self.is_precious || self.outdated.is_some_and(|outdated| outdated < sequence) {
-            return Ok(Surveyed::default());
+        let is_precious = self.is_precious && self.outdated.is_none_or(|outdated| outdated >= sequence);
+        if is_precious {
+            self.outdated = Some(sequence);
+            self.settle()?;
         }
-        self.outdated = Some(sequence);
-        self.settle()?;
-        self.replica.survey(outcome, &mut self.contents, &self.restored)
+        let (region, trust) = (
+            self.contents.get_mut(),
+            self.admission.as_ref().and_then(Admission::trust),
+        );
+        self.replica
+            .survey(outcome, region, &self.restored, is_precious, trust)
     }
 
     fn restore(
@@ -426,7 +449,7 @@ impl Follower {
         let had = std::mem::take(&mut self.restored);
         let restored = self
             .replica
-            .restore(outcome, surveyed, &mut self.contents, &had, expendable)?;
+            .restore(outcome, surveyed, self.contents.get_mut(), &had, expendable)?;
         tracing::info!(
             bytes = restored.fetched,
             reads = restored.reads,
@@ -509,6 +532,7 @@ impl Follower {
                 sequence: self.sequence,
                 surroundings: keeping.choose(Some(before.surroundings()))?,
                 before,
+                is_filling: false,
             })
         } else {
             Err(RunError::NoSnapshot {
@@ -548,11 +572,20 @@ impl Follower {
         for change in changes(&set.bytes).map_err(|reason| broken(set, reason))? {
             let change = change.map_err(|reason| broken(set, reason))?;
             follow_history(&mut self.history, &change)?;
-            self.apply_change(&change).map_err(|source| RunError::Change {
-                dir: self.replica.dir().to_owned(),
-                sequence: set.sequence,
-                source: naming(&self.path_of(&change), source),
-            })?;
+            self.apply_change(&change)
+                .map_err(|source| match source.downcast::<Error>() {
+                    Ok(error) => RunError::Differs {
+                        what: format!(
+                            "a part of {} could not be fetched: {error}",
+                            self.path_of(&change).display()
+                        ),
+                    },
+                    Err(source) => RunError::Change {
+                        dir: self.replica.dir().to_owned(),
+                        sequence: set.sequence,
+                        source: naming(&self.path_of(&change), source),
+                    },
+                })?;
         }
         Ok(())
     }
@@ -571,12 +604,12 @@ impl Follower {
     fn apply_change(&self, change: &Change<'_>) -> std::io::Result<()> {
         let lost = self.replica.exclusively(change, || {
             self.replica.admit(change)?;
-            let span = self.replica.span_after(change)?;
+            let edges = self
+                .replica
+                .read_edges(change, &|run, bytes| self.fetch(run, bytes))?;
             self.replica.follow(change)?;
             let lost = self.replica.note(change)?;
-            if let Some((file, offset, bytes)) = span {
-                self.replica.note_span(file, offset, &bytes);
-            }
+            self.replica.note_edges(edges, change);
             std::io::Result::Ok(lost)
         })?;
         if let Some(file) = lost {

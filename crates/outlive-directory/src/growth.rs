@@ -1,15 +1,20 @@
 //! Grows the region before the directory fills it: the places for contents, the snapshots with the
 //! names, and the journal with the rest.
 
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use outlive::status::UnitView;
 use outlive::writing::Obstacle;
 use outlive::{Error, Growth, Primary, Session};
+use rustix::fs::fstatvfs;
 
 use crate::chunks::Places;
 use crate::locks::lock;
 use crate::new_region::MOST_JOURNAL_BYTES;
+use crate::replica::Replica;
 use crate::tree::{BLOCK_BYTES, Footprint};
 
 /// Room in a snapshot that is kept for the directory's history.
@@ -101,6 +106,15 @@ impl Limits {
         }
     }
 
+    /// The size of the region when it and a directory of so many chunks have filled their common
+    /// disk, which has `on_disk` bytes free. The region first gets those that are free `in_medium`.
+    fn size_beside(&self, chunks: u64, in_medium: u64, on_disk: u64) -> u64 {
+        let size = self.room.size.saturating_add(in_medium);
+        let unused = self.at_most(size).chunks.saturating_sub(chunks) * self.places.chunk_bytes;
+        // Four more bytes of the region hold three of the directory.
+        size + on_disk.saturating_sub(unused) / 7 * 4
+    }
+
     /// What a directory can take at least, once the region has grown to `largest` bytes.
     fn at_most(&self, largest: u64) -> Footprint {
         let room = largest.saturating_sub(self.room.size);
@@ -128,6 +142,8 @@ pub(crate) struct Grower {
 struct State {
     /// The size to which the region can grow, why not further, and when that was found.
     largest: Option<(u64, Obstacle, Instant)>,
+    /// No medium was found on the directory's disk, which is taken to hold until then.
+    has_own_disk_until: Option<Instant>,
     /// What changes that wait need.
     demand: Footprint,
     /// Attempts that have begun, and that have ended.
@@ -154,8 +170,8 @@ impl Grower {
     }
 
     /// Asks the manager to which size the region can grow, if `is_urgent` or the last answer is
-    /// old.
-    pub(crate) fn largest(&self, is_urgent: bool) -> u64 {
+    /// old. The directory in `replica` has these limits now.
+    pub(crate) fn largest(&self, is_urgent: bool, replica: &Replica, limits: &Limits) -> u64 {
         let Some((session, max_size)) = &self.allowed else {
             return 0;
         };
@@ -172,7 +188,10 @@ impl Grower {
                 lock(&self.state).largest = Some((0, ceiling.obstacle, Instant::now()));
                 return if is_urgent { ceiling.size } else { 0 };
             }
-            Ok(ceiling) => (ceiling.size, ceiling.obstacle),
+            Ok(ceiling) => match self.share_of_disk(session, replica, limits) {
+                Some(share) if share < ceiling.size => (share, Obstacle::Units),
+                _ => (ceiling.size, ceiling.obstacle),
+            },
             // The room is still there while another manager takes over.
             Err(error @ Error::Unreachable { .. }) => (
                 lock(&self.state).largest.as_ref().map_or(0, |(size, ..)| *size),
@@ -182,6 +201,31 @@ impl Grower {
         };
         lock(&self.state).largest = Some((size, why, Instant::now()));
         size
+    }
+
+    /// If a medium is on the directory's disk, the size at which both have filled that.
+    fn share_of_disk(&self, session: &Session, replica: &Replica, limits: &Limits) -> Option<u64> {
+        if lock(&self.state)
+            .has_own_disk_until
+            .is_some_and(|until| Instant::now() < until)
+        {
+            return None;
+        }
+        // A sparse medium takes from the disk also what it counts as free.
+        let allocated_room = |unit: &UnitView| {
+            let file = Path::new(unit.media.strip_prefix("file ")?).metadata().ok()?;
+            let used = unit.media_bytes.saturating_sub(unit.free_bytes);
+            let room = (file.blocks() * 512).saturating_sub(used).min(unit.free_bytes);
+            (file.dev() == replica.device()).then_some(room)
+        };
+        let status = session.status().ok();
+        let Some(in_medium) = status.and_then(|it| it.units.iter().find_map(allocated_room)) else {
+            lock(&self.state).has_own_disk_until = Some(Instant::now() + 12 * ASK_EVERY);
+            return None;
+        };
+        let disk = fstatvfs(replica.root()).ok()?;
+        let used = replica.tree().footprint().chunks;
+        Some(limits.size_beside(used, in_medium, disk.f_bavail.saturating_mul(disk.f_frsize)))
     }
 
     /// Growth has failed for this reason, though there seemed to be room.
@@ -296,6 +340,20 @@ mod tests {
             Growth::new(spec.size, spec.max_snapshot, spec.size / 8),
             Places::of(spec.raw_part, None),
         )
+    }
+
+    #[test]
+    fn a_directory_and_its_medium_together_take_no_more_than_their_disk_has() {
+        let limits = limits();
+        for (in_medium, on_disk) in [(0, 3 * GIB), (GIB, 3 * GIB), (0, 100 * GIB)] {
+            let size = limits.size_beside(0, in_medium, on_disk);
+            let directory = limits.at_most(size).chunks * limits.places.chunk_bytes;
+            let taken = directory + (size - limits.room.size - in_medium);
+            assert!(
+                on_disk / 100 * 99 <= taken && taken <= on_disk,
+                "{taken} of {on_disk}"
+            );
+        }
     }
 
     #[test]

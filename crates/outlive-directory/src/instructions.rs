@@ -13,6 +13,8 @@ use crate::marker::Marker;
 pub struct Instructions {
     directory: Option<PathBuf>,
     not_kept: Vec<PathBuf>,
+    /// The id of the program's user.
+    user: u32,
     is_stopping: AtomicBool,
     has_interrupted: AtomicBool,
     /// The [pause count](outlive::membership::MemberOrders::pause_count), and the marker that
@@ -22,10 +24,11 @@ pub struct Instructions {
 
 impl Instructions {
     /// For a program that sees its directory at this path, and need not keep what is at the others.
-    pub fn new(directory: PathBuf, not_kept: Vec<PathBuf>) -> Self {
+    pub fn new(directory: PathBuf, not_kept: Vec<PathBuf>, user: u32) -> Self {
         Self {
             directory: Some(directory),
             not_kept,
+            user,
             ..Self::default()
         }
     }
@@ -33,6 +36,10 @@ impl Instructions {
     /// `None` without a supervisor.
     pub(crate) fn directory(&self) -> Option<&Path> {
         self.directory.as_deref()
+    }
+
+    pub(crate) fn user(&self) -> u32 {
+        self.user
     }
 
     /// Whether an option accepts the loss of what is at this path.

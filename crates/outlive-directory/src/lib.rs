@@ -13,6 +13,7 @@ mod contents;
 mod damage;
 mod error;
 mod files;
+mod filler;
 mod follower;
 mod growth;
 mod history;
@@ -64,6 +65,7 @@ pub use unpacker::Unpacker;
 
 // For a supervisor.
 pub use admission::{LOST, note_loss};
+pub use filler::Filler;
 pub use growth::lacks_mirror;
 pub use history::{History, note_level};
 pub use instructions::Instructions;

@@ -214,7 +214,8 @@ pub fn is_current(dir: &Path, region: &mut Backup) -> outlive::Result<bool> {
 
 fn has_files(dir: &Path) -> io::Result<bool> {
     match File::open(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        // The second is the answer of a backup host's mount.
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::REMOTE)) => Ok(false),
         folder => Ok(names_in(&folder?)?
             .iter()
             .any(|name| name != LOST_AND_FOUND.as_bytes())),

@@ -58,7 +58,8 @@ pub(crate) struct State {
     /// It ended in good order, so that time is exact.
     pub(crate) is_clean: bool,
     pub(crate) was_owner: bool,
-    /// A restore has begun and not ended, so the files are no state that the program ever had.
+    /// The files may be no state that the program ever had: a restore has not ended, or has left
+    /// [doubtful](crate::replica::Replica::is_doubtful) ones unread.
     pub(crate) is_partial: bool,
     /// The directory has the committed changes up to here.
     pub(crate) reached: Option<Point>,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use outlive::Session;
 
 use crate::error::RunError;
+use crate::filler::Filler;
 use crate::instructions::Instructions;
 use crate::marker::{refuse_kept, refuse_partial};
 use crate::surroundings::{Chooser, Surroundings};
@@ -62,6 +63,8 @@ pub struct Keeping {
     pub settings: BTreeMap<String, String>,
     /// For how long the program goes on without word from the unit. Zero: nobody asks for that.
     pub lease: Duration,
+    /// This host, if its program may start before an empty region has a large directory.
+    pub filler: Option<Filler>,
     /// Commits may be lost with the unit's power.
     pub is_placed: bool,
     /// What the supervisor's other threads say.

@@ -3,12 +3,12 @@
 //! A directory is made equal to that in one step. Going back to the snapshot first would delete the
 //! newest files of a directory that is right already, and fetch files that the program has deleted.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use rangemap::{RangeMap, RangeSet};
 
-use crate::change::{Change, FileId};
+use crate::change::{Change, FileId, Touch};
 use crate::chunks::{Chunk, Table};
 use crate::snapshot::Snapshot;
 use crate::tree::{Refusal, Tree};
@@ -18,6 +18,9 @@ pub(crate) struct Outcome<'a> {
     /// Names, sizes and attributes after the last update.
     pub(crate) tree: Tree,
     pub(crate) sources: Sources<'a>,
+    /// The files and folders that the updates have changed, and those that they have given a name.
+    changed: HashSet<FileId>,
+    moved: HashSet<FileId>,
 }
 
 /// Where the contents of files come from.
@@ -55,12 +58,37 @@ impl<'a> Outcome<'a> {
         Self {
             tree,
             sources: table.into(),
+            changed: HashSet::new(),
+            moved: HashSet::new(),
         }
+    }
+
+    /// Whether the updates have changed the file's contents or attributes.
+    pub(crate) fn has_changed(&self, file: FileId) -> bool {
+        self.changed.contains(&file)
+    }
+
+    /// Whether another file may have had its path in the snapshot.
+    pub(crate) fn has_moved(&self, file: FileId) -> bool {
+        let folder_of = |file: &FileId| self.tree.place(*file).ok().map(|(folder, _)| folder);
+        let has_links = || self.tree.node(file).is_ok_and(|it| it.names.len() > 1);
+        !self.moved.is_empty()
+            && (has_links()
+                || std::iter::successors(Some(file), folder_of).any(|it| self.moved.contains(&it)))
     }
 
     /// Adds the next change after the snapshot.
     pub(crate) fn add(&mut self, change: &Change<'a>) -> Result<(), Refusal> {
         self.tree.check(change)?;
+        match *change {
+            Change::Link { file, .. } => _ = self.moved.insert(file),
+            Change::Rename { from, to, .. } => self
+                .moved
+                .extend([from, to].map(|at| self.tree.entry(at)).into_iter().flatten()),
+            _ => self
+                .changed
+                .extend(change.file().filter(|_| Touch::of(change).is_none())),
+        }
         let put = match *change {
             Change::Write {
                 file, offset, bytes, ..

@@ -17,6 +17,7 @@ use outlive::writing::JournalUsage;
 use crate::admission::{history_of, note_loss};
 use crate::change::{Change, Entry, FileId, Time};
 use crate::error::RunError;
+use crate::filler::Filler;
 use crate::follower::{Base, Follower};
 use crate::growth::{Grower, Limits};
 use crate::history::{History, note_level};
@@ -73,6 +74,8 @@ pub struct OwnedStatus {
     /// Bytes that they may take, if the region grows as far as it can. The program gets `ENOSPC`
     /// beyond.
     pub directory_limit: u64,
+    /// Bytes of the files that the region has got, while it is being filled.
+    pub filled_bytes: Option<u64>,
     /// The last failure that is being retried, in words.
     pub problem: Option<String>,
 }
@@ -109,7 +112,12 @@ impl Owned {
         }
         let sets = primary.read_all()?;
         let sets: Vec<_> = sets.snapshot.into_iter().chain(sets.updates).collect();
-        if sets.is_empty() {
+        // Such notes are all that a region has before its first snapshot.
+        if let Some(mut fillers) = sets.iter().map(Filler::named_in).collect::<Option<Vec<_>>>() {
+            if let Some(other) = fillers.pop().filter(|it| Some(it) != keeping.filler.as_ref()) {
+                primary.close()?;
+                return Err(other.into());
+            }
             return Self::import(primary, below, options, keeping);
         }
         let (predecessors, contents) = (|| primary.predecessors(), primary.raw_part()?);
@@ -198,6 +206,7 @@ impl Owned {
             sequence,
             surroundings,
             before,
+            is_filling,
         } = base;
         let mut history = before.clone();
         if before.last().is_none() {
@@ -226,9 +235,19 @@ impl Owned {
         if !keeping.lease.is_zero() {
             primary.track_contact();
         }
-        let grower = Grower::new(keeping.growth.clone(), primary.name());
+        let (grower, region) = (
+            Grower::new(keeping.growth.clone(), primary.name()),
+            primary.region(),
+        );
         let owned = Arc::new(Self {
-            recorder: Arc::new(Recorder::new(primary, replica, restored_from, began, grower)),
+            recorder: Arc::new(Recorder::new(
+                primary,
+                replica,
+                restored_from,
+                began,
+                grower,
+                is_filling,
+            )),
             options: options.clone(),
             threads: Mutex::default(),
             before,
@@ -238,19 +257,14 @@ impl Owned {
                 new_ports: Arc::default(),
             }),
         });
-        owned.start_threads(keeping.lease)?;
+        owned.start_threads(keeping.lease, region)?;
         Ok(owned)
     }
 
     /// Tells followers of this owner, and removes what only the last run of the program could use.
     fn announce(&self) -> Result<(), RunError> {
-        let replica = &self.recorder.replica;
-        let history = history_of(&replica.tree());
-        let announced = self.change(&history_change(&history.encode())).and_then(|()| {
-            replica.mark(|state| (state.was_owner, state.origin) = (true, history.origin()))?;
-            self.remove_transient_names()
-        });
-        announced.map_err(|error| RunError::at(replica.dir(), error))
+        let announced = announce(&self.recorder, &self.watched).and_then(|()| self.remove_transient_names());
+        announced.map_err(|error| RunError::at(self.recorder.replica.dir(), error))
     }
 
     /// Nobody listens on the sockets of another host, and some programs refuse to start while their
@@ -359,7 +373,17 @@ impl Owned {
     /// Moves the files from the [local copy](crate::local_copy) to the directory's path, once this
     /// owner has closed the region and nothing is mounted there.
     pub fn put_back(&self) -> io::Result<()> {
+        if self.recorder.replica.is_doubtful() {
+            return Err(io::Error::other(
+                "some have not been compared with the region since this host's crash",
+            ));
+        }
         self.recorder.replica.put_back()
+    }
+
+    /// Whether the region still lacks files, or those of this host may lack something of the region.
+    pub fn is_incomplete(&self) -> bool {
+        self.recorder.is_filling() || self.recorder.replica.is_doubtful()
     }
 
     /// Has a person told of the links that lead out of the directory.
@@ -415,11 +439,12 @@ impl Owned {
         OwnedStatus {
             sequence: self.recorder.journal.committed(),
             uncommitted_bytes: unsent.bytes,
-            waiting: unsent.waiting,
+            waiting: unsent.waiting.max(self.recorder.fill.waiting()),
             journal: unsent.journal,
             last_snapshot: *lock(&self.recorder.last_snapshot),
             directory_bytes,
             directory_limit,
+            filled_bytes: self.recorder.fill.copied(),
             problem: unsent.problem,
         }
     }
@@ -488,7 +513,14 @@ impl Owned {
         if let Err(error) = record_findings(&self.recorder, &self.watched) {
             tracing::warn!(%error, "the next owner is not told whether cached changes were lost");
         }
-        self.recorder.journal.finish(note)
+        // A fill that has got to its end meanwhile leaves no note, as after a crash.
+        if !self.recorder.is_filling() {
+            return self.recorder.journal.finish(note);
+        }
+        if let Err(error) = self.recorder.sync_locally(FileId::ROOT) {
+            tracing::warn!(%error, "the local files, which are the only copy, cannot be synced");
+        }
+        self.recorder.journal.finish(&[])
     }
 
     /// Gives the region up, waits for the threads, and leaves the directory as the program saw it.
@@ -528,6 +560,16 @@ impl Drop for Owned {
             drop(self.end(|| Ok(()), THREADS_END_WITHIN));
         }
     }
+}
+
+/// Tells followers and the marker of this owner.
+fn announce(recorder: &Recorder, watched: &Watched) -> io::Result<()> {
+    let _turn = lock(&watched.new_ports);
+    let history = history_of(&recorder.replica.tree());
+    recorder.change(&history_change(&history.encode()))?;
+    recorder
+        .replica
+        .mark(|state| (state.was_owner, state.origin) = (true, history.origin()))
 }
 
 fn history_change(history: &[u8]) -> Change<'_> {

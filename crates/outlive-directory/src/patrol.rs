@@ -11,9 +11,11 @@ use crate::processes;
 use crate::replica::{Replica, Sweep, Writers};
 use crate::reserved::{ASIDE, LOST_AND_FOUND};
 
-/// Files that are looked at in a second. That takes a few hundredths of a processor.
+/// Files that the first sweep looks at in a second. That takes a few hundredths of a processor.
 const FILES_PER_SECOND: u32 = 10_000;
-/// Pause between two sweeps.
+/// The same for later sweeps. Each file is also checked whenever it is opened.
+const LATER_FILES_PER_SECOND: u32 = 200;
+/// Pause between two sweeps, and between two looks at the rest.
 const REST: Duration = Duration::from_millis(500);
 /// How long a host looks before it serves.
 const BEFORE_SERVING: Duration = Duration::from_millis(20);
@@ -40,6 +42,8 @@ pub(crate) struct Patrol {
     sweep: Sweep,
     /// When the next step is due.
     due: Option<Instant>,
+    has_swept: bool,
+    surroundings_due: Option<Instant>,
     is_below_mount: bool,
     has_aside_inside: bool,
     /// The thread that finds the next value of `linked`.
@@ -78,17 +82,25 @@ impl Patrol {
         // After a long pause, not in one burst.
         let mut due = self.due.unwrap_or(now).max(now.checked_sub(REST).unwrap_or(now));
         while due <= now {
-            due += Duration::from_secs(1) / FILES_PER_SECOND * u32::try_from(STEP).unwrap_or(1);
+            let rate = if self.has_swept {
+                LATER_FILES_PER_SECOND
+            } else {
+                FILES_PER_SECOND
+            };
+            due += Duration::from_secs(1) / rate * u32::try_from(STEP).unwrap_or(1);
             if replica.sweep_some(&mut self.sweep, STEP)? {
-                due = now + REST;
-                self.full = full_disk(replica);
-                self.recovered = recovered_files(replica);
-                self.look_for_aside(replica)?;
+                (due, self.has_swept, self.surroundings_due) = (now + REST, true, None);
                 self.follow_links(replica)?;
                 self.knows_links |= self.following.is_none();
             }
         }
         self.due = Some(due);
+        if self.surroundings_due.is_none_or(|due| due <= now) {
+            self.surroundings_due = Some(now + REST);
+            self.full = full_disk(replica);
+            self.recovered = recovered_files(replica);
+            self.look_for_aside(replica)?;
+        }
         self.look_for_writers(replica)
     }
 

@@ -1,5 +1,7 @@
 //! Makes changes in a directory and records them, in one step.
 
+mod fill;
+mod reading;
 mod times;
 
 use std::io::{self, ErrorKind};
@@ -8,12 +10,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
+use outlive::writing::{RawRegion, Saving};
 use outlive::{Error, Primary};
 use rustix::io::Errno;
 
+use self::fill::Fill;
 use crate::admission::history_of;
 use crate::change::{Change, FileId};
-use crate::chunks::Table;
+use crate::chunks::{Chunk, Free, Table};
 use crate::contents::Contents;
 use crate::damage::Damage;
 use crate::growth::{Grower, Limits};
@@ -49,6 +53,9 @@ pub struct Recorder {
     last_file: AtomicU64,
     /// By how much changes that are being made may enlarge the directory.
     growing: Mutex<Footprint>,
+    /// The connection over which stale chunks are fetched, while any may be left.
+    contents: Mutex<Option<RawRegion>>,
+    pub(crate) fill: Fill,
     pub(crate) last_snapshot: Mutex<Option<SavedSnapshot>>,
     pub(crate) stall: Stall,
     /// What the kernel could not write back.
@@ -90,6 +97,7 @@ impl Recorder {
         restored_from: u64,
         began: Point,
         grower: Grower,
+        is_filling: bool,
     ) -> Self {
         let (last_file, chunk_bytes) = (replica.tree().last_file(), replica.tree().chunk_bytes());
         let limits = Limits::of(&primary, Some(chunk_bytes));
@@ -104,6 +112,8 @@ impl Recorder {
             began,
             last_file: AtomicU64::new(last_file),
             growing: Mutex::default(),
+            contents: Mutex::default(),
+            fill: Fill::new(is_filling),
             last_snapshot: Mutex::new(None),
             stall: Stall::default(),
             lost_pages,
@@ -192,18 +202,32 @@ impl Recorder {
             Ok(growth) => growth,
             Err(size) => self.await_room(change, size)?,
         };
-        let chunks = self.replica.tree().marking().written_by(change);
-        let reserved = self.journal.reserve(change.record_bytes(), chunks)?;
+        let filling = self.fill.admit();
+        let reserved = match filling {
+            Some(_) => self.journal.check().map(|()| None)?,
+            None => {
+                let chunks = self.replica.tree().marking().written_by(change);
+                Some(self.journal.reserve(change.record_bytes(), chunks)?)
+            }
+        };
         let is_much = self.replica.exclusively(change, || {
-            let made = self.stall.during(|| {
+            self.stall.during(|| {
                 self.replica.tree().check_portable(change)?;
                 self.replica.admit(change)?;
-                self.replica.keep_open(change)?;
-                make()
-            });
-            let made = made?.condensed();
-            self.journal.record(reserved, &made, &self.replica)
+                self.replica.keep_open(change)
+            })?;
+            let edges = self
+                .replica
+                .read_edges(&change.condensed(), &|run, bytes| self.fetch(run, bytes))?;
+            let made = self.stall.during(make)?.condensed();
+            let is_much = match reserved {
+                Some(reserved) => self.journal.record(reserved, &made, &self.replica)?,
+                None => self.replica.note(&made).map(|_| false)?,
+            };
+            self.replica.note_edges(edges, &made);
+            io::Result::Ok(is_much)
         })?;
+        drop(filling);
         // The tree counts it now.
         drop(growth);
         if is_much {
@@ -277,7 +301,7 @@ impl Recorder {
     pub(crate) fn keep_growing(&self) {
         self.grower.serve(GROWTH_LOOK, |demand| {
             let (limits, now) = (self.limits(), self.replica.tree().footprint());
-            let largest = self.grower.largest(!limits.take(demand));
+            let largest = self.grower.largest(!limits.take(demand), &self.replica, &limits);
             let size = if limits.could_take(demand, largest) {
                 now.max(demand)
             } else {
@@ -403,10 +427,8 @@ impl Recorder {
         saving.expect_bytes(written * self.limits().places.chunk_bytes + names);
         self.journal.recount(|| self.replica.tree().written());
         let free = self.limits().places.free(before);
-        let known = is_known.then_some(before);
-        let mut contents = Contents::new(&self.replica, &self.journal, &mut saving, free, known);
-        let written = contents.write(&outline, &whole_chunks);
-        let bytes = contents.written();
+        let bytes = AtomicU64::default();
+        let written = self.copy(&mut saving, free, &outline, &whole_chunks, &bytes);
         let written = written.and_then(|table| {
             self.replica.verify_import()?;
             outline.write(&table, &mut saving)?;
@@ -417,7 +439,20 @@ impl Recorder {
         // committed. Otherwise the region could have one of them without an earlier one.
         self.journal.sync()?;
         let receipt = saving.commit()?.wait()?;
-        Ok((table, receipt.bytes + bytes))
+        Ok((table, receipt.bytes + bytes.into_inner()))
+    }
+
+    /// See [`Contents::write`].
+    fn copy(
+        &self,
+        saving: &mut Saving,
+        free: Free,
+        outline: &Outline,
+        before: &Table,
+        written: &AtomicU64,
+    ) -> io::Result<Table> {
+        let source = |run: &[Chunk], bytes: &mut [u8]| self.fetch(run, bytes);
+        Contents::new(&self.replica, &self.journal, saving, free, &source, written).write(outline, before)
     }
 
     fn failed_to_save(&self, error: io::Error) -> Error {

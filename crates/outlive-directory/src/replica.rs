@@ -5,10 +5,12 @@
 //! symbolic link, so that no change leads out of the directory.
 
 mod aside;
+mod assumed;
 mod checked;
 mod create;
 mod descent;
 mod discard;
+mod edges;
 mod fetch;
 mod folders;
 mod handles;
@@ -19,10 +21,10 @@ mod private;
 mod reading;
 mod restore;
 mod scan;
-mod spans;
 mod stamps;
 mod survey;
 mod sweep;
+mod trust;
 mod unfit;
 mod unswept;
 mod write_back;
@@ -30,10 +32,12 @@ mod writers;
 
 pub(crate) use self::aside::FOREIGN;
 pub(crate) use self::discard::Expendable;
+pub(crate) use self::fetch::read_run;
 pub use self::links::{NOT_KEPT, is_expendable};
-pub(crate) use self::stamps::ALTERED;
+pub(crate) use self::reading::Source;
 pub(crate) use self::survey::Surveyed;
 pub(crate) use self::sweep::Sweep;
+pub(crate) use self::trust::{READ_AT_ONCE, Trust};
 pub(crate) use self::writers::Writers;
 
 use std::collections::HashSet;
@@ -51,6 +55,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
+use self::assumed::Assumed;
 use self::checked::Checked;
 use self::discard::Discard;
 use self::handles::{Handles, LANDMARK_EVERY};
@@ -77,6 +82,7 @@ pub struct Replica {
     dir: PathBuf,
     /// Set when the folder has become the local copy.
     moved_to: OnceLock<PathBuf>,
+    is_private: OnceLock<()>,
     root: Arc<File>,
     tree: RwLock<Tree>,
     /// Locked for writing while names change, and for reading while a file is opened by its name.
@@ -91,6 +97,7 @@ pub struct Replica {
     damage: OnceLock<String>,
     /// When the last successful sweep began, and the failures up to now.
     checked: Mutex<Checked>,
+    assumed: Mutex<Assumed>,
     /// Which stamps the marker has.
     slots: Mutex<Slots>,
     /// What a person should be told. Bounded by [`MOST_REMARKS`].
@@ -103,7 +110,11 @@ impl Replica {
     pub(crate) fn open(dir: &Path, chunk_bytes: u64) -> Result<Self, RunError> {
         let failed = |error: Errno| RunError::at(dir, error.into());
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let root = File::from(openat(rustix::fs::CWD, dir, flags, Mode::empty()).map_err(failed)?);
+        let root = match openat(rustix::fs::CWD, dir, flags, Mode::empty()) {
+            // This is the mount of a backup host.
+            Err(Errno::REMOTE) => return Err(RunError::InUse { dir: dir.to_owned() }),
+            opened => File::from(opened.map_err(failed)?),
+        };
         // This is the mount of another process, which keeps the directory below.
         if fgetxattr_query(&root, HISTORY).is_ok() {
             return Err(RunError::InUse { dir: dir.to_owned() });
@@ -120,6 +131,7 @@ impl Replica {
         Ok(Self {
             dir: dir.to_owned(),
             moved_to: OnceLock::new(),
+            is_private: OnceLock::new(),
             root: Arc::new(root),
             tree: RwLock::new(Tree::new(permissions, marking)),
             names: RwLock::default(),
@@ -129,6 +141,7 @@ impl Replica {
             instructions: Arc::default(),
             damage: OnceLock::new(),
             checked: Mutex::new(Checked::at_opening()),
+            assumed: Mutex::default(),
             slots: Mutex::default(),
             remarks: Mutex::default(),
         })
@@ -254,8 +267,8 @@ impl Replica {
     /// A snapshot has these chunks.
     pub(crate) fn saved(&self, table: &Table) {
         let mut tree = write(&self.tree);
-        for file in table.files.keys() {
-            tree.saved(*file, table.sequence);
+        for (file, chunks) in &table.files {
+            tree.saved(*file, table.sequence, chunks);
         }
     }
 
@@ -441,6 +454,7 @@ impl Replica {
         let mut tree = write(&self.tree);
         *tree = tree.emptied()?;
         drop(tree);
+        *lock(&self.assumed) = Assumed::default();
         self.cover()?;
         Discard::new(self, expendable).contents(&self.root, PathBuf::new, &is_reserved_name)?;
         self.cover()?;
@@ -499,7 +513,7 @@ impl Replica {
 }
 
 /// Reads until the buffer is full or the file ends. Returns the number of bytes.
-pub(crate) fn read_full(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+fn read_full(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut read = 0;
     while read < buffer.len() {
         match file.read_at(&mut buffer[read..], offset + read as u64)? {

@@ -89,6 +89,23 @@ pub(crate) struct Changes {
     pub(crate) chunks: Vec<Range<u64>>,
 }
 
+impl Changes {
+    /// Those of the file's `old` chunks that it still has.
+    pub(crate) fn unchanged(&self, old: &[Chunk], chunk_bytes: u64) -> Vec<Chunk> {
+        let is_changed = |chunk: &Chunk| {
+            let behind = self.chunks.partition_point(|range| range.end <= chunk.index);
+            self.chunks
+                .get(behind)
+                .is_some_and(|range| range.start <= chunk.index)
+        };
+        let end = self.size.div_ceil(chunk_bytes);
+        old.iter()
+            .filter(|chunk| chunk.index < end && !is_changed(chunk))
+            .copied()
+            .collect()
+    }
+}
+
 impl Outline {
     /// Describes a directory. `before` is the snapshot before, if all changes since then are known.
     pub(crate) fn of(tree: &Tree, before: Option<&Table>) -> Self {
@@ -321,6 +338,7 @@ fn table(tree: &mut Tree, chunks: &[(FileId, Chunk)], sequence: u64) -> Result<T
             file,
             runs.map(|run| run[0].index..run[0].index + run.len() as u64),
         );
+        tree.saved(file, sequence, &found);
         if table.files.insert(file, found).is_some() {
             return Err("a file has its chunks twice");
         }

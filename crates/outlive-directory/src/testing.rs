@@ -23,8 +23,18 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new() -> Self {
-        let (server, folders) = (Server::in_memory("32MiB"), tempfile::tempdir().unwrap());
-        server.session().create(REGION, &crate::region(8 << 20)).unwrap();
+        Self::with_region(8)
+    }
+
+    pub(super) fn with_region(mib: u64) -> Self {
+        let (server, folders) = (
+            Server::in_memory(&format!("{}MiB", mib + 24)),
+            tempfile::tempdir().unwrap(),
+        );
+        server
+            .session()
+            .create(REGION, &crate::region(mib << 20))
+            .unwrap();
         Self { server, folders }
     }
 

@@ -10,7 +10,7 @@ mod changed;
 mod names;
 mod node;
 mod occupied;
-mod written;
+mod sums;
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
@@ -26,8 +26,10 @@ use thiserror::Error as ThisError;
 pub use self::node::{BLOCK_BYTES, Content, Node};
 pub(crate) use self::node::{Footprint, Marking, Stamp};
 pub(crate) use self::occupied::Occupied;
+pub(crate) use self::sums::{Expected, filled, length, within};
 
 use crate::change::{Change, Entry, FileId, Kind, Permissions, Time, Touch};
+use crate::chunks::Chunk;
 use crate::reserved::{is_interim, is_reserved};
 
 /// Most names of one file on ext4, which allows fewer than other file systems.
@@ -147,20 +149,26 @@ impl Tree {
         self.written
     }
 
-    /// A snapshot with this sequence has the file.
-    pub(crate) fn saved(&mut self, file: FileId, snapshot: u64) {
+    /// A snapshot with this sequence has these chunks of the file.
+    pub(crate) fn saved(&mut self, file: FileId, snapshot: u64, chunks: &Arc<[Chunk]>) {
         if let Some(node) = self.files.get_mut(&file) {
             node.changed_chunks.forget_before(snapshot);
-            node.written
-                .retain(|chunk| node.changed_chunks.has(chunk, snapshot));
+            let is_later = |chunk| node.changed_chunks.has(chunk, snapshot);
+            node.sums.rebase(Some(Arc::clone(chunks)), is_later);
         }
     }
 
-    /// Takes the checksum of bytes that a file is known to have.
-    pub(crate) fn note_span(&mut self, file: FileId, offset: u64, bytes: &[u8]) {
-        let chunk_bytes = self.chunk_bytes();
+    /// The file has contents that no change has brought.
+    pub(crate) fn distrust_sums(&mut self, file: FileId) {
         if let Some(node) = self.files.get_mut(&file) {
-            node.written.note(offset, bytes, chunk_bytes);
+            node.sums.rebase(None, |_| false);
+        }
+    }
+
+    /// Takes the checksum of a chunk that holds these bytes, and zeros after them.
+    pub(crate) fn note_chunk(&mut self, file: FileId, index: u64, bytes: &[u8]) {
+        if let Some(node) = self.files.get_mut(&file) {
+            node.sums.set(index, bytes);
         }
     }
 
@@ -251,6 +259,11 @@ impl Tree {
     /// What it takes in its region, at most.
     pub(crate) fn footprint(&self) -> Footprint {
         self.size
+    }
+
+    /// The bytes that the contents of its files take there.
+    pub(crate) fn contents_bytes(&self) -> u64 {
+        self.size.chunks * self.chunk_bytes()
     }
 
     /// The number of files, with folders.

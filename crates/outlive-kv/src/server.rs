@@ -96,6 +96,8 @@ pub struct KvOptions {
     pub max_clients: usize,
     /// Allows addresses other than loopback without both a password and TLS.
     pub insecure: bool,
+    /// The caller moves an address with the primary. The status then compares that between members.
+    pub moves_address: bool,
     /// The password that clients must give with `AUTH`.
     pub password: Option<Password>,
     /// Encrypts all connections, also those to the sentinel's address.
@@ -111,6 +113,7 @@ impl KvOptions {
             pair,
             max_clients: 10_000,
             insecure: false,
+            moves_address: false,
             password: None,
             tls: None,
         }
@@ -143,6 +146,7 @@ impl KvOptions {
     fn client_access(&self, address: SocketAddr, sentinel: Option<SocketAddr>) -> ClientAccess {
         let mut access = ClientAccess::default();
         access.listen = Some(address);
+        access.moves_address = self.moves_address;
         access.has_sentinel = sentinel.is_some();
         access.sentinel = sentinel.map(|it| sentinel::advertised(it, address, &self.pair.advertise));
         access.max_clients = self.max_clients as u64;

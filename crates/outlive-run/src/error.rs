@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use outlive_directory::RunError;
 use thiserror::Error;
 
+use crate::address::AddressError;
 use crate::machine::restarts::Failure;
 use crate::program::ProgramError;
 use crate::service::ServiceError;
@@ -27,6 +28,9 @@ pub enum SupervisorError {
     /// This host cannot run a unit, a container or a Compose project.
     #[error(transparent)]
     Service(#[from] ServiceError),
+    /// This host cannot have the service's address.
+    #[error(transparent)]
+    Address(#[from] AddressError),
     /// This host could never take over. The text says what to change.
     #[error("this host could not take over: {0}")]
     Unfit(String),

@@ -32,11 +32,14 @@
 //! - `gate` holds the service's packets;
 //! - [`program`] holds the mount, and starts a command in namespaces of its own;
 //! - [`enter`] runs a command where the program sees its files;
+//! - [`address`] gives that host the service's own addresses;
 //! - [`relay`] forwards clients to the host that runs the program.
 //!
 //! An executable that uses [`program`] or [`enter`] calls [`run_stage_if_asked`] first in `main`.
 
+pub mod address;
 mod cgroup;
+mod cover;
 mod enclosure;
 pub mod enter;
 mod error;
@@ -47,6 +50,7 @@ mod known_writers;
 mod launch;
 mod machine;
 mod mount;
+mod netlink;
 mod notice;
 mod owned;
 pub mod program;
@@ -79,6 +83,7 @@ pub fn run_stage_if_asked() {
         Some(stage::GUARD) => service::managed::guard::run(&arguments),
         Some(stage::SWEEP) => gate::sweep::run(&arguments),
         Some(stage::WRITE_BACK) => mount::write_back::run(&arguments),
+        Some(stage::COVER) => cover::run(&arguments),
         Some(stage::FLUSH) => program::flush_others(&arguments),
         _ => return,
     };

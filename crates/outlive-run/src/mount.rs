@@ -30,6 +30,7 @@ use fuser::{BackgroundSession, Config, FileAttr, MountOption, ReplyEmpty, Reques
 use outlive_directory::{Change, FileId, Lease, Owned, OwnerOptions, Recorder, Tree, lock};
 use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
+pub(crate) use self::attributes::of_nothing as no_attributes;
 pub(crate) use self::write_back::WriteBack;
 pub(crate) use self::writers::Writers;
 
@@ -74,7 +75,7 @@ pub(crate) struct Callbacks {
     pub(crate) before_change: Box<dyn Fn(u32) + Send + Sync>,
     /// A change of this thread is recorded, and is about to be answered.
     pub(crate) on_change: Box<dyn Fn(u32) -> Replies + Send + Sync>,
-    /// The owner has ended. The program must be killed before one of its calls fails.
+    /// The owner has ended, or a file is damaged. The program must be killed before one of its calls fails.
     pub(crate) on_end: Arc<dyn Fn() + Send + Sync>,
     /// Mapped pages have found no room. The program must neither go on nor confirm their changes.
     pub(crate) on_lost_pages: Box<dyn Fn() + Send + Sync>,
@@ -285,10 +286,18 @@ impl Files {
     /// Makes the change that a thread asks for, and says what keeps it from confirming that early.
     fn change<T>(&self, request: &Request, make: impl FnOnce() -> io::Result<T>) -> (io::Result<T>, Replies) {
         (self.callbacks.before_change)(request.pid());
-        match make() {
+        match self.unless_damaged(make()) {
             Ok(made) => (Ok(made), (self.callbacks.on_change)(request.pid())),
             failed => (failed, Replies::Held),
         }
+    }
+
+    /// Ends the program before a call fails for a damaged file. It could confirm that call anyway.
+    fn unless_damaged<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        if result.is_err() && self.recorder.replica.damage().is_some() {
+            (self.callbacks.on_end)();
+        }
+        result
     }
 
     /// Makes a change, and answers it at once unless its [`Replies`] are unheld.
@@ -325,7 +334,21 @@ impl Files {
             return reply.ok();
         }
         lock(&self.forecast).note_sync(file);
-        self.answer_committed(Ok(()), empty(reply));
+        self.answer_durable(file, Ok(()), empty(reply));
+    }
+
+    /// Answers a success once this file's changes survive a power cut.
+    fn answer_durable<T: Send + 'static>(
+        &self,
+        file: FileId,
+        result: io::Result<T>,
+        answer: impl FnOnce(io::Result<T>) + Send + 'static,
+    ) {
+        if !self.recorder.is_filling() {
+            return self.answer_committed(result, answer);
+        }
+        let recorder = Arc::clone(&self.recorder);
+        aside(move || answer(recorder.sync_locally(file).and(result)));
     }
 
     /// Answers a success once everything before it is committed.

@@ -30,7 +30,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
 
 use self::family::Family;
-pub(crate) use self::target::{Target, is_local, own_addresses};
+pub(crate) use self::target::{Target, is_local};
 
 /// Buffer of each direction of a connection. Larger ones copy little faster, and 1,000 connections
 /// have 2,000 of them.

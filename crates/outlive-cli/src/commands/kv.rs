@@ -24,6 +24,7 @@ use crate::open_args::LevelName;
 use crate::output::Output;
 use crate::pod::{Probes, ServiceArguments};
 use crate::quantity::{parse_size, parse_time};
+use crate::service_address::{AddressArguments, follow_role};
 use crate::views::micros;
 use crate::{password, secret_file, service};
 
@@ -53,6 +54,8 @@ pub(crate) struct Kv {
     /// Where clients reach this member, if not at --listen
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
+    #[command(flatten)]
+    address: AddressArguments,
     /// Level that a request's commit must reach; default: the strongest that the unit's medium
     /// offers
     #[arg(long, value_enum)]
@@ -126,6 +129,17 @@ impl Kv {
         if let Some(advertise) = &self.advertise {
             check_contact("--advertise", advertise)?;
         }
+        let addresses = self.address.addresses()?;
+        let is_heard = |it: &&outlive_run::address::Address| {
+            self.listen.ip().is_unspecified() && (self.listen.is_ipv6() || it.ip().is_ipv4())
+        };
+        if let Some(unheard) = addresses.iter().find(|it| !is_heard(it)) {
+            return Err(Failure::usage(format!(
+                "this member would not listen at {}: give --listen 0.0.0.0:PORT, or [::]:PORT for IPv6",
+                unheard.ip()
+            )));
+        }
+        options.moves_address = !addresses.is_empty();
         options.check().map_err(failure)?;
         let advertised = self.advertise.clone().unwrap_or_else(|| self.listen.to_string());
         let kubernetes = self.service.service(Some(&advertised))?;
@@ -162,6 +176,9 @@ impl Kv {
             let (owned, warn) = (move || routed.owned(), move |text| warned.warn(text));
             let route = |service: Service| service.route(&session, &self.pair, owned, warn);
             let _routing = kubernetes.map(route).transpose()?;
+            if !addresses.is_empty() {
+                tokio::spawn(follow_role(&server, &addresses, self.suspect_after)?);
+            }
             self.tell_addresses(&server, output)?;
             let last = self.follow(&server, output, log).await?;
             match last.stopped {

@@ -34,6 +34,7 @@ use crate::member::{self, Member};
 use crate::open_args::LevelName;
 use crate::pod::{Probes, ServiceArguments};
 use crate::quantity::{parse_size, parse_time};
+use crate::service_address::AddressArguments;
 use crate::{service, spool};
 
 const EXAMPLES: &str = "\
@@ -112,6 +113,8 @@ pub(crate) struct Run {
     /// loses power, that unit loses the last seconds of commits
     #[arg(long, value_enum)]
     level: Option<LevelName>,
+    #[command(flatten)]
+    address: AddressArguments,
     /// Forward clients that connect here to whichever host runs the program. As with --check, a
     /// program that exits is then restarted, even with code 0
     #[arg(long, value_name = "ADDR", value_parser = listening_address, requires = "port")]
@@ -119,6 +122,10 @@ pub(crate) struct Run {
     /// The port at which the program itself listens, for --listen
     #[arg(long, value_name = "PORT", requires = "listen")]
     port: Option<u16>,
+    /// Accept that all clients of --listen reach the program from one address of its own host. Its
+    /// rules for addresses then neither keep a client out, nor block only one
+    #[arg(long, requires = "listen")]
+    hide_clients: bool,
     /// Address at which other hosts reach --listen, if they cannot use that one. Without --listen,
     /// it only names this host in `outlive status`
     #[arg(long, value_name = "HOST:PORT")]
@@ -147,7 +154,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_time)]
     stop_within: Duration,
     /// A shell command to run before the program starts, whenever this host takes it over. Use it
-    /// to move an IP address here, for example
+    /// to have a cloud route an address here, for example
     #[arg(long, value_name = "COMMAND")]
     on_takeover: Option<OsString>,
     /// A shell command that undoes --on-takeover. It runs whenever this host stops serving, and
@@ -191,6 +198,7 @@ impl Run {
             return put_back(&self.name, dir, invocation);
         }
         let managed = self.managed.managed()?;
+        let addresses = self.address.addresses()?;
         self.check_addresses()?;
         if self.cache && !self.trust_syncs {
             return Err(Failure::usage(
@@ -220,7 +228,7 @@ for_service(!is_forbidden, error.into())
         self.member
             .claim_if_preferred(&session, &self.name, &options.address);
         let mut supervision = self.supervision();
-        supervision.managed = managed;
+        (supervision.managed, supervision.addresses) = (managed, addresses);
         let [judged, asked, routed, warned] = std::array::from_fn(|_| supervision.observer.clone());
         let _ready = probes::require(move || judged.obstacle());
         let _primary = probes::primary_unless(move || asked.why_not_primary());
@@ -280,7 +288,7 @@ for_service(!is_forbidden, error.into())
         regions.map(|region| self.copies.of(region))
     }
 
-    /// A relay must not lead back to itself.
+    /// A relay must not lead back to itself, nor lend clients the host's address unasked.
     fn check_addresses(&self) -> Result<(), Failure> {
         let Some(listen) = self.listen else {
             return Ok(());
@@ -297,6 +305,11 @@ for_service(!is_forbidden, error.into())
         if self.port == Some(listen.port()) {
             return Err(Failure::usage(
                 "--port is the program's own port, so it differs from that of --listen",
+            ));
+        }
+        if !listen.ip().to_canonical().is_loopback() && !self.hide_clients {
+            return Err(Failure::usage(
+                "through --listen, every client reaches the program from an address of this host, and so passes a rule for your private network: give the service an --address instead, or add --hide-clients if the program neither trusts nor blocks clients by their addresses",
             ));
         }
         Ok(())

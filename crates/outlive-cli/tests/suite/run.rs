@@ -2,9 +2,11 @@
 //!
 //! Two supervisors with a directory each play two hosts. The program is a shell script.
 
+mod address;
 mod adoption;
 mod damage;
 mod data;
+mod filling;
 mod gate;
 mod growth;
 mod host_faults;

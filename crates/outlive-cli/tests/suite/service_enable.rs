@@ -122,6 +122,25 @@ fn a_member_gets_its_password_and_certificate_as_credentials() {
 }
 
 #[test]
+fn only_a_member_with_an_address_may_change_the_network() {
+    let Some(host) = Host::new() else { return };
+    let _serve = host.0.serve();
+    let enable = "outlive service enable kv --pair a --size 8MiB --listen 0.0.0.0:1 --insecure";
+    let drop_in = "etc/systemd/system/outlive-kv@a.service.d/outlive-kv-a.conf";
+    host.shell(&format!("{enable} --address 192.0.2.100/24"), 0);
+    assert!(
+        host.read(drop_in)
+            .contains("AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW")
+    );
+    assert!(
+        host.read("etc/outlive/kv/a.env")
+            .contains("--address 192.0.2.100/24")
+    );
+    host.shell(enable, 0);
+    assert!(!host.0.path(drop_in).exists());
+}
+
+#[test]
 fn the_service_gets_the_variables_that_its_command_reads() {
     let Some(host) = Host::new() else { return };
     let variables = [

@@ -97,7 +97,7 @@ fn redis_as_a_program_behind_the_relay() {
     let scenario = Scenario {
         services: &[Service {
             name: "redis",
-            arguments: "--dir /srv/redis --listen $HOSTNAME.example:7000 --port 6379 -- \
+            arguments: "--dir /srv/redis --listen $HOSTNAME.example:7000 --port 6379 --hide-clients -- \
                 redis-server --appendonly yes --appendfsync no --protected-mode no",
             protocol: Protocol::Redis,
             port: 7000,

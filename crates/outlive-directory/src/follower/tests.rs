@@ -1,5 +1,6 @@
 //! What a follower does with the files that it finds, and what its marker says.
 
+mod large;
 mod others;
 
 use std::fs;

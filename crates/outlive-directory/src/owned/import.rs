@@ -14,7 +14,7 @@ use crate::growth::{Grower, Limits, lacks_mirror};
 use crate::history::History;
 use crate::label::last_surroundings;
 use crate::options::{Keeping, OwnerOptions};
-use crate::replica::Replica;
+use crate::replica::{READ_AT_ONCE, Replica};
 use crate::snapshot::Snapshot;
 
 /// The generation of a region's first owner.
@@ -88,7 +88,7 @@ impl Owned {
                 primary.close()?;
                 return Err(RunError::LacksMirror { region });
             }
-            let largest = Grower::new(keeping.growth.clone(), &region).largest(true);
+            let largest = Grower::new(keeping.growth.clone(), &region).largest(true, &replica, &limits());
             limits()
                 .plan(needed, largest)
                 .filter(|_| limits().could_take(needed, largest))
@@ -110,7 +110,17 @@ impl Owned {
                 "region {region} was empty, so --replace has set nothing aside, and the region has this directory's files now: if another host has newer ones, run `outlive stop {region}`, and start that host with --adopt"
             ));
         }
+        let is_large = !keeping.adopt && replica.tree().contents_bytes() > READ_AT_ONCE;
+        let filler = keeping.filler.as_ref().filter(|_| is_large);
+        if let Some(filler) = filler {
+            filler.announce(&primary)?;
+            // The mount is about to hide the path.
+            replica
+                .make_private()
+                .map_err(|error| RunError::at(below, error))?;
+        }
         let base = Base {
+            is_filling: filler.is_some(),
             replica,
             restored_from: primary.last_sequence() + 1,
             sequence: primary.last_sequence(),
@@ -119,6 +129,12 @@ impl Owned {
             before: History::default(),
         };
         let owned = Self::start(primary, base, options, keeping)?;
+        if filler.is_some() {
+            let removed = owned.remove_transient_names();
+            return removed
+                .map(|()| owned)
+                .map_err(|error| RunError::at(below, error));
+        }
         // First of all, since updates mean nothing without a snapshot before them.
         owned
             .recorder

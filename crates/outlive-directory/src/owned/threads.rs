@@ -1,10 +1,13 @@
 //! The threads of an owner. Each ends with the journal.
 
+use std::io;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use super::{Owned, Watched, record_findings};
+use outlive::status::RegionId;
+
+use super::{Owned, Watched, announce, record_findings};
 use crate::clock::Reading;
 use crate::error::RunError;
 use crate::locks::lock;
@@ -18,12 +21,17 @@ const CONFIRM_EVERY: Duration = Duration::from_millis(100);
 
 impl Owned {
     /// Without a `lease`, nothing depends on confirmations.
-    pub(super) fn start_threads(&self, lease: Duration) -> Result<(), RunError> {
+    pub(super) fn start_threads(&self, lease: Duration, region: RegionId) -> Result<(), RunError> {
         self.spawn("outlive-send", |recorder, _| {
             recorder.journal.keep_sending();
             recorder.grower.end();
         })?;
-        self.spawn("outlive-save", |recorder, _| recorder.keep_saving())?;
+        self.spawn("outlive-save", move |recorder, watched| {
+            if !recorder.is_filling() || fill(recorder, watched, region) {
+                recorder.keep_saving();
+            }
+        })?;
+        self.spawn("outlive-verify", |recorder, _| recorder.keep_verifying())?;
         self.spawn("outlive-grow", |recorder, _| recorder.keep_growing())?;
         self.spawn("outlive-stamp", keep_stamping)?;
         let interval = CONFIRM_EVERY.min(lease / 4);
@@ -47,6 +55,15 @@ impl Owned {
         lock(&self.threads).push(thread.map_err(|error| RunError::at(self.recorder.replica.dir(), error))?);
         Ok(())
     }
+}
+
+/// Returns whether the region has got the files.
+fn fill(recorder: &Recorder, watched: &Watched, region: RegionId) -> bool {
+    let is_filled = recorder.fill(|| recorder.replica.claim(region, None).map_err(io::Error::other));
+    if is_filled && let Err(error) = announce(recorder, watched) {
+        tracing::warn!(%error, "the marker does not say that this host is the owner");
+    }
+    is_filled
 }
 
 /// Stamps the files that were changed, and looks for those that another process has changed.

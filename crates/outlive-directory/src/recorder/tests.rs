@@ -26,7 +26,7 @@ fn recorder(server: &Server, below: &Path) -> Recorder {
         owner: 1,
         sequence: 0,
     };
-    Recorder::new(primary, replica, 0, began, Grower::new(None, "shop"))
+    Recorder::new(primary, replica, 0, began, Grower::new(None, "shop"), false)
 }
 
 #[test]
@@ -305,10 +305,10 @@ fn a_rewritten_page_costs_what_has_changed_and_reaches_every_follower() {
     rotten[5000] ^= 1;
     for follower in [follower, late] {
         let replica = follower.into_base(&crate::Keeping::default()).unwrap().replica;
-        let written = replica.tree().node(FileId(2)).unwrap().written.clone();
+        let expected = replica.tree().node(FileId(2)).unwrap().expected(3);
         assert_eq!(
-            [page, rotten].map(|it| written.contradicts(3, &it[4096..])),
-            [false, true]
+            [page, rotten].map(|it| expected.admits(&it[4096..])),
+            [true, false]
         );
     }
 }

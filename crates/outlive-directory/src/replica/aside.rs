@@ -26,7 +26,7 @@ use crate::error::{RunError, naming};
 use crate::files::{changed, modified, names_in, reaching};
 use crate::marker::now_us;
 use crate::reserved::{ASIDE, is_reserved_name};
-use crate::tree::{Content, Tree};
+use crate::tree::{Content, Node, Tree};
 
 /// The usual reason.
 pub(crate) const FOREIGN: &str = "written by another process than the program";
@@ -253,10 +253,14 @@ impl Replica {
 pub(super) fn has_file(region: &Tree, inside: &Path, found: &Stat) -> bool {
     let mut names = inside.iter().map(OsStrExt::as_bytes);
     let file = names.try_fold(FileId::ROOT, |folder, name| region.entry(Entry { folder, name }));
-    file.and_then(|file| region.node(file)).is_ok_and(|wanted| {
-        let is_file = matches!(wanted.content, Content::File { .. });
-        wanted.modified == modified(found) && (!is_file || wanted.size() == found.st_size.unsigned_abs())
-    })
+    file.and_then(|file| region.node(file))
+        .is_ok_and(|wanted| is_version_of(wanted, found))
+}
+
+/// Whether a file has the time and the size that it has in the region.
+pub(super) fn is_version_of(wanted: &Node, found: &Stat) -> bool {
+    let is_file = matches!(wanted.content, Content::File { .. });
+    wanted.modified == modified(found) && (!is_file || wanted.size() == found.st_size.unsigned_abs())
 }
 
 /// Visits what was changed after a time, in the directory and its folders.

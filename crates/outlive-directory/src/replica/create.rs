@@ -5,8 +5,8 @@ use std::io;
 use std::os::fd::OwnedFd;
 
 use rustix::fs::{
-    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, StatxAttributes, StatxFlags, Uid, chmodat,
-    chownat, fchmod, mkdirat, mknodat, openat, openat2, statat, statx, symlinkat, unlinkat,
+    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Statx, StatxAttributes, StatxFlags, Uid,
+    chmodat, chownat, fchmod, mkdirat, mknodat, openat, openat2, statat, statx, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -74,9 +74,19 @@ pub(super) fn look_up(folder: &File, name: &[u8]) -> io::Result<Option<Stat>> {
     })
 }
 
+/// What `stat` leaves out: the birth of a file, and its flags. `None` if it is gone.
+pub(super) fn look_closer(folder: &File, name: &[u8]) -> io::Result<Option<Statx>> {
+    let how = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
+    reaching(folder, || {
+        match statx(folder, name, how, StatxFlags::BTIME | StatxFlags::TYPE) {
+            Err(Errno::NOENT) => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    })
+}
+
 /// When a file was created, if its file system knows.
-pub(super) fn born(folder: &File, name: &[u8]) -> Option<Time> {
-    let found = statx(folder, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BTIME).ok()?;
+pub(super) fn born(found: &Statx) -> Option<Time> {
     let time = Time {
         seconds: found.stx_btime.tv_sec,
         nanoseconds: found.stx_btime.tv_nsec,
@@ -85,10 +95,11 @@ pub(super) fn born(folder: &File, name: &[u8]) -> Option<Time> {
 }
 
 /// Fails if `chattr` has closed a file to writes, which a region does not keep.
-pub(super) fn refuse_immutable(folder: &File, name: &[u8]) -> io::Result<()> {
-    let closed = StatxAttributes::IMMUTABLE | StatxAttributes::APPEND;
-    let found = statx(folder, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
-    if found.is_ok_and(|found| found.stx_attributes.intersects(closed)) {
+pub(super) fn refuse_immutable(found: &Statx) -> io::Result<()> {
+    if found
+        .stx_attributes
+        .intersects(StatxAttributes::IMMUTABLE | StatxAttributes::APPEND)
+    {
         let advice = "it is immutable or append-only, so the program cannot use it: run `chattr -ia` on it";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, advice));
     }

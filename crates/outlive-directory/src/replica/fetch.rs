@@ -119,12 +119,27 @@ impl<'a> Local<'a> {
 }
 
 /// Reads a chunk from any mirror that has it whole. Returns false if none has.
-pub(super) fn read_chunk(region: &mut RawRegion, chunk: &Chunk, bytes: &mut [u8]) -> Result<bool, Error> {
+fn read_chunk(region: &mut RawRegion, chunk: &Chunk, bytes: &mut [u8]) -> Result<bool, Error> {
     let offset = u64::from(chunk.place) * bytes.len() as u64;
     match region.read_verified(offset, bytes, |bytes| sum(bytes) == chunk.sum) {
         Err(Error::Range { .. } | Error::Unreadable { .. }) => Ok(false),
         read => read,
     }
+}
+
+/// Reads chunks at neighbouring places in the same way.
+pub(crate) fn read_run(region: &mut RawRegion, run: &[Chunk], bytes: &mut [u8]) -> Result<bool, Error> {
+    let chunk_bytes = bytes.len() / run.len();
+    match region.read(u64::from(run[0].place) * chunk_bytes as u64, bytes) {
+        Ok(()) | Err(Error::Range { .. } | Error::Unreadable { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    for (bytes, chunk) in bytes.chunks_mut(chunk_bytes).zip(run) {
+        if sum(bytes) != chunk.sum && !read_chunk(region, chunk, bytes)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// A file that is being restored.
@@ -275,7 +290,7 @@ impl<'a> Fetch<'a> {
                 }
             }
             recipe.update(index, &mut bytes);
-            replica.note_span(*file, index * chunk_bytes, &bytes[..local.length_of(index)]);
+            replica.note_chunk(*file, index, &bytes[..local.length_of(index)]);
             if *local.read(index).map_err(failed)? != *bytes {
                 let write = || handle.write_all_at(&bytes[..local.length_of(index)], index * chunk_bytes);
                 replica.restamping(*file, write).map_err(failed)?;

@@ -15,8 +15,10 @@ use crate::tree::Content;
 /// A file of this name in a folder outside says that its contents need not survive the host.
 pub const NOT_KEPT: &str = ".outlive-not-kept";
 
-/// Folders of the system, in which programs keep no data.
-const SYSTEM: [&str; 5] = ["/etc", "/proc", "/run", "/sys", "/usr"];
+/// Folders whose files the kernel makes up.
+const KERNELS: [&str; 2] = ["/proc", "/sys"];
+/// Folders of the system. A place there counts only if the program may write to it.
+const SYSTEM: [&str; 3] = ["/etc", "/run", "/usr"];
 
 /// Whether the operator has accepted the loss of what is at this path.
 pub fn is_expendable(path: &Path) -> bool {
@@ -29,6 +31,8 @@ pub(crate) struct Outward {
     /// Its path below the directory.
     link: PathBuf,
     target: PathBuf,
+    /// The id of the program's user.
+    user: u32,
 }
 
 impl Replica {
@@ -70,7 +74,13 @@ impl Replica {
         };
         let (dir, link) = (self.seen_at().to_owned(), self.inside(link, b""));
         let target = outside(&dir, &link, &target)?;
-        (!self.instructions.need_not_keep(&target)).then_some(Outward { dir, link, target })
+        let user = self.instructions.user();
+        (!self.instructions.need_not_keep(&target)).then_some(Outward {
+            dir,
+            link,
+            target,
+            user,
+        })
     }
 }
 
@@ -89,8 +99,12 @@ impl Outward {
         let found = real.metadata().ok()?;
         let is_folder = found.is_dir() && !is_missing;
         let is_data_file = is_missing || found.is_file() && found.mode() & 0o111 == 0;
+        let is_below = |folders: &[&str]| folders.iter().any(|folder| real.starts_with(folder));
+        // The program's user may be in any group.
+        let may_write = [0, found.uid()].contains(&self.user) || found.mode() & 0o022 != 0;
         let may_get_data = (is_folder || with_files && is_data_file)
-            && !SYSTEM.iter().any(|folder| real.starts_with(folder))
+            && !is_below(&KERNELS)
+            && (may_write || !is_below(&SYSTEM))
             && !statvfs(&real).is_ok_and(|disk| disk.f_flag.contains(StatVfsMountFlags::RDONLY));
         let is_lost = may_get_data && !real.starts_with(&self.dir) && !is_expendable(&self.target);
         is_lost.then(|| {
@@ -131,6 +145,27 @@ fn outside(dir: &Path, link: &Path, target: &Path) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_folder_of_the_system_counts_if_the_program_may_write_to_it() {
+        let is_hazard = |target: &str, user| {
+            let (dir, link, target) = ("/srv/db".into(), "uploads".into(), target.into());
+            Outward {
+                dir,
+                link,
+                target,
+                user,
+            }
+            .hazard(false)
+            .is_some()
+        };
+        let is_read_only = statvfs("/usr/share")
+            .unwrap()
+            .f_flag
+            .contains(StatVfsMountFlags::RDONLY);
+        assert!(is_hazard("/usr/share", 0) || is_read_only);
+        assert!(!is_hazard("/usr/share", 4711) && !is_hazard("/proc/sys", 0));
+    }
 
     #[test]
     fn a_link_leads_out_by_an_absolute_path_or_by_going_up() {

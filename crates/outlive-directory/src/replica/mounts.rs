@@ -5,14 +5,13 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
-use rustix::fs::{AtFlags, FileType, StatxAttributes, StatxFlags, fstat, statx};
-use rustix::io::Errno;
+use rustix::fs::{FileType, Statx, StatxAttributes, fstat, makedev};
 
 use super::Replica;
-use super::create::look_up;
+use super::create::{look_closer, look_up};
 use super::descent::Descent;
 use crate::error::RunError;
-use crate::files::{names_in, reaching};
+use crate::files::names_in;
 use crate::reserved::is_reserved_name;
 
 impl Replica {
@@ -39,12 +38,12 @@ pub(super) fn refusal() -> io::Error {
 
 /// Whether a mount begins at this name, also one of the same file system.
 pub(super) fn is_mounted(folder: &File, name: &[u8]) -> io::Result<bool> {
-    let how = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
-    match statx(folder, name, how, StatxFlags::empty()) {
-        // Old kernels do not tell. Other file systems are known by their device.
-        Err(Errno::NOSYS) => Ok(false),
-        found => Ok(found?.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)),
-    }
+    Ok(look_closer(folder, name)?.as_ref().is_some_and(begins_mount))
+}
+
+/// Old kernels do not tell. Other file systems are known by their device there.
+pub(super) fn begins_mount(found: &Statx) -> bool {
+    found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)
 }
 
 /// The first path below the directory at which something is mounted.
@@ -54,15 +53,15 @@ fn find(root: &File) -> io::Result<Option<PathBuf>> {
     let mut descent = Descent::new(root, PathBuf::new(), names, ())?;
     while let Some(name) = descent.next_name()? {
         let folder = descent.folder();
-        let Some(stat) = look_up(folder, &name)? else {
+        let Some(found) = look_closer(folder, &name)? else {
             continue;
         };
-        let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        let is_folder = FileType::from_raw_mode(found.stx_mode.into()) == FileType::Directory;
         // Some file systems give their files other devices than their folders.
-        if reaching(folder, || is_mounted(folder, &name))? || is_folder && stat.st_dev != device {
+        if begins_mount(&found) || is_folder && makedev(found.stx_dev_major, found.stx_dev_minor) != device {
             return Ok(Some(descent.path_of(&name)));
         }
-        if is_folder {
+        if is_folder && let Some(stat) = look_up(folder, &name)? {
             let inner = descent.open(&name, &stat)?;
             let names = names_in(&inner)?;
             descent.enter(&name, inner, names, ())?;

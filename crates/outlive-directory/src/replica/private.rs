@@ -39,9 +39,13 @@ impl Replica {
         self.instructions.directory().unwrap_or(self.dir())
     }
 
-    /// Does nothing without a supervisor.
-    pub(super) fn make_private(&self) -> io::Result<()> {
-        let Some(dir) = self.instructions.directory() else {
+    /// Does nothing without a supervisor, or a second time: the path may lead to the mount by then.
+    pub(crate) fn make_private(&self) -> io::Result<()> {
+        let Some(dir) = self
+            .instructions
+            .directory()
+            .filter(|_| self.is_private.get().is_none())
+        else {
             return Ok(());
         };
         let own = permissions_of(self.root())?;
@@ -53,7 +57,9 @@ impl Replica {
             local_copy::close_path(dir, own)?;
         }
         fchown(self.root(), Some(geteuid()), None)?;
-        Ok(fchmod(self.root(), Mode::from_raw_mode(PRIVATE))?)
+        fchmod(self.root(), Mode::from_raw_mode(PRIVATE))?;
+        self.is_private.get_or_init(|| ());
+        Ok(())
     }
 
     /// Gives the folder the directory's own permissions again. Returns whether it was private.

@@ -49,7 +49,7 @@ impl Replica {
     pub(crate) fn restore(
         &self,
         outcome: Outcome<'_>,
-        surveyed: Surveyed,
+        mut surveyed: Surveyed,
         region: &mut RawRegion,
         had: &Table,
         expendable: Expendable,
@@ -60,9 +60,21 @@ impl Replica {
             .map_err(|error| RunError::at(self.dir(), error))?;
         lock(&self.handles).clear();
         *write(&self.tree) = outcome.tree;
+        self.assume(
+            surveyed
+                .assumed
+                .iter()
+                .map(|(file, (_, verdict))| (verdict.belief, *file)),
+        );
         let restored = with_access(self.root(), || {
             Ok(self.restore_names(expendable).and_then(|folders| {
-                let restored = self.restore_files(outcome.sources, Fetch::new(self, region, unchanged));
+                let is_finished = |file| {
+                    let assumed = surveyed.assumed.get(&file);
+                    assumed
+                        .is_some_and(|(stamp, verdict)| verdict.is_finished && *stamp == self.stamp_of(file))
+                };
+                let restored =
+                    self.restore_files(outcome.sources, Fetch::new(self, region, unchanged), &is_finished);
                 // The next attempt has no stamps, and would take what is there for this host's.
                 Ok((folders, restored.inspect_err(|_| self.abandon())?))
             }))
@@ -93,7 +105,12 @@ impl Replica {
         finished.map(|()| restored)
     }
 
-    fn restore_files(&self, sources: Sources<'_>, mut fetch: Fetch<'_>) -> Result<Restored, RunError> {
+    fn restore_files(
+        &self,
+        sources: Sources<'_>,
+        mut fetch: Fetch<'_>,
+        is_finished: &dyn Fn(FileId) -> bool,
+    ) -> Result<Restored, RunError> {
         let chunk_bytes = self.tree().chunk_bytes();
         let chunks = |file| sources.table.files.get(&file).map_or(&[][..], |chunks| &**chunks);
         let mut files: Vec<_> = {
@@ -105,6 +122,7 @@ impl Replica {
             });
             files.collect()
         };
+        files.retain(|(file, _)| !is_finished(*file));
         // In the order of the region, in which the files of a folder follow each other.
         files.sort_by_cached_key(|(file, _)| (chunks(*file).first().map(|chunk| chunk.place), *file));
         for (file, size) in files {
@@ -215,7 +233,9 @@ impl Replica {
             (node.kind() == Kind::File, node.is_folder(), node.names.len() > 1);
         let is_link = matches!(node.kind(), Kind::Symlink { .. });
         let stat = if let Some(stat) = usable {
-            create::configure(folder, name, permissions)?;
+            if super::permissions(&stat) != permissions {
+                create::configure(folder, name, permissions)?;
+            }
             stat
         } else {
             if there.is_some() {

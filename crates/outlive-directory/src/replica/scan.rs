@@ -11,7 +11,8 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::create::{born, look_up, refuse_immutable};
+use super::create::{born, look_closer, look_up, refuse_immutable};
+use super::stamps::stamp;
 use super::{Replica, mounts, permissions};
 use crate::change::{Change, Entry, FileId, Kind, Time, Touch, is_followed_attribute};
 use crate::error::RunError;
@@ -49,17 +50,19 @@ impl Replica {
                 let at = Entry { folder, name: &name };
                 let failed = |error| self.failed(folder, &name, error);
                 self.check_stop().map_err(failed)?;
-                let Some(stat) = look_up(&handle, &name).map_err(failed)? else {
+                let found = look_up(&handle, &name).map_err(failed)?;
+                let Some((stat, more)) = found.zip(look_closer(&handle, &name).map_err(failed)?) else {
                     continue;
                 };
-                if stat.st_dev != root.st_dev
-                    || reaching(&handle, || mounts::is_mounted(&handle, &name)).map_err(failed)?
-                {
+                if stat.st_dev != root.st_dev || mounts::begins_mount(&more) {
                     return Err(failed(mounts::refusal()));
                 }
-                refuse_immutable(&handle, &name).map_err(failed)?;
-                if let Some(file) = self.found(at, &handle, &stat, &mut linked).map_err(failed)? {
-                    self.stamp(file, &handle, &name).map_err(failed)?;
+                refuse_immutable(&more).map_err(failed)?;
+                if let Some(file) = self
+                    .found(at, &handle, (&stat, born(&more)), &mut linked)
+                    .map_err(failed)?
+                {
+                    write(&self.tree).stamp(file, |known| *known = stamp(&stat));
                     times.push(self::times(file, &stat));
                     let kind = FileType::from_raw_mode(stat.st_mode);
                     if matches!(kind, FileType::RegularFile | FileType::Directory) {
@@ -91,7 +94,7 @@ impl Replica {
         &self,
         at: Entry<'_>,
         folder: &File,
-        stat: &Stat,
+        (stat, born): (&Stat, Option<Time>),
         linked: &mut Linked,
     ) -> io::Result<Option<FileId>> {
         let time = modified(stat);
@@ -123,7 +126,7 @@ impl Replica {
             file,
             kind,
             permissions: permissions(stat),
-            time: born(folder, at.name).unwrap_or(time),
+            time: born.unwrap_or(time),
         })?;
         if kind == Kind::File {
             let (size, blocks) = (stat.st_size.unsigned_abs(), stat.st_blocks.unsigned_abs());
@@ -139,6 +142,7 @@ impl Replica {
                 data.into_iter()
                     .map(|bytes| bytes.start / chunk_bytes..bytes.end.div_ceil(chunk_bytes)),
             );
+            tree.distrust_sums(file);
             drop(tree);
             if stat.st_nlink > 1 {
                 linked.insert(stat.st_ino, file);

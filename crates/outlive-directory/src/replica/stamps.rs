@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, FileType, Stat, Timestamps, futimens, utimensat};
 use rustix::io::Errno;
 
 use super::aside::{Aside, FOREIGN};
-use super::create::{look_up, refuse_immutable};
+use super::create::{look_closer, look_up, refuse_immutable};
 use super::{Replica, write_back};
 use crate::change::{Change, Entry, FileId, Touch};
 use crate::chunks::sum;
@@ -26,13 +26,13 @@ const SPOILED: Stamp = Stamp {
 };
 
 /// Why a file is given up although its stamp is right.
-pub(crate) const ALTERED: &str = "changed by a failing disk, or by another process";
+pub(super) const ALTERED: &str = "changed by a failing disk, or by another process";
 pub(super) const UNREADABLE: &str = "not readable, since the disk is failing";
 const NOT_WRITTEN: &str = "not written whole, since the disk is failing or its storage is full";
 
 impl Replica {
     /// What was found changed or missing, in words. Only a comparison with the region repairs that.
-    pub(crate) fn damage(&self) -> Option<&str> {
+    pub fn damage(&self) -> Option<&str> {
         self.damage.get().map(String::as_str)
     }
 
@@ -82,6 +82,12 @@ impl Replica {
         }
     }
 
+    /// Announces a change of a file's contents that is no [`Change`].
+    pub(super) fn begin_change(&self, file: FileId) -> io::Result<()> {
+        self.cover()?;
+        self.unstamp(file)
+    }
+
     /// Verifies a file that this host is about to change. It has no stamp until it is settled.
     fn unstamp(&self, file: FileId) -> io::Result<()> {
         self.verify(file)?;
@@ -93,8 +99,7 @@ impl Replica {
 
     /// Makes one change of a file's contents, which is without a stamp only meanwhile.
     pub(super) fn restamping(&self, file: FileId, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        self.cover()?;
-        self.unstamp(file)?;
+        self.begin_change(file)?;
         let changed = change();
         let (folder, name) = self.place(file)?;
         self.stamp(file, &folder, &name).and(changed)
@@ -160,7 +165,7 @@ impl Replica {
             return Err(Errno::IO.into());
         }
         if of_its_kind.is_some_and(|it| self.is_unchecked(it)) {
-            refuse_immutable(folder, name)?;
+            look_closer(folder, name)?.iter().try_for_each(refuse_immutable)?;
         }
         // Another thread may have begun to change it meanwhile.
         if of_its_kind.map(stamp).is_some_and(is_same) || self.stamp_of(file) != known {
@@ -203,7 +208,7 @@ impl Replica {
     }
 
     /// Records that a file does not have the contents that it should. Returns the reader's error.
-    pub(crate) fn spoil_contents(&self, file: FileId, why: &'static str) -> io::Error {
+    pub(super) fn spoil_contents(&self, file: FileId, why: &'static str) -> io::Error {
         let _names = read(&self.names);
         let spoiled = self
             .place(file)

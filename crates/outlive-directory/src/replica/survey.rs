@@ -1,35 +1,40 @@
 //! Finds out, before anything is changed, whether the region can supply all that the directory
 //! lacks. If its medium is damaged, the directory may be the only good copy, and stays as it is.
+//! Files that the marker [vouches for](super::trust) are not read for that.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
-use outlive::Error;
 use outlive::writing::RawRegion;
-use rustix::fs::{FileType, Mode, OFlags, fstat, openat};
+use rustix::fs::{FileType, Mode, OFlags, Stat, fstat, openat};
 
 use super::Replica;
 use super::create::look_up;
 use super::descent::{Descent, names_of};
 use super::discard::Expendable;
-use super::fetch::{FETCH_BYTES, Local, Unchanged, read_chunk};
+use super::fetch::{FETCH_BYTES, Local, Unchanged, read_run};
 use super::stamps::stamp;
+use super::trust::{READ_AT_ONCE, Trust, Verdict};
 use crate::change::{Entry, FileId};
-use crate::chunks::{Chunk, Table, sum};
+use crate::chunks::{Chunk, Table};
 use crate::error::RunError;
 use crate::outcome::Outcome;
 use crate::tree::Stamp;
 
 /// The chunks that files were found to have, so that the restore need not read them again.
 #[derive(Default)]
-pub(crate) struct Surveyed(HashMap<Stamp, Vec<Chunk>>);
+pub(crate) struct Surveyed {
+    chunks: HashMap<Stamp, Vec<Chunk>>,
+    /// The files that are only taken to have them.
+    pub(super) assumed: HashMap<FileId, (Stamp, Verdict)>,
+}
 
 impl Surveyed {
     /// Adds what is known of the files that nobody has changed since.
-    pub(super) fn add_to(self, unchanged: &mut Unchanged, expendable: &Expendable) {
-        let files = self.0.into_iter().filter(|(stamp, _)| expendable.has(*stamp));
+    pub(super) fn add_to(&mut self, unchanged: &mut Unchanged, expendable: &Expendable) {
+        let files = self.chunks.drain().filter(|(stamp, _)| expendable.has(*stamp));
         unchanged
             .0
             .extend(files.map(|(stamp, chunks)| (stamp.inode, chunks)));
@@ -39,6 +44,9 @@ impl Surveyed {
 struct Survey<'a> {
     replica: &'a Replica,
     outcome: &'a Outcome<'a>,
+    /// Otherwise it only finds the files that need not be read.
+    is_precious: bool,
+    trust: Option<Trust>,
     unchanged: Unchanged,
     found: Surveyed,
     /// Files with several names that were compared, each with an inode.
@@ -47,8 +55,8 @@ struct Survey<'a> {
 }
 
 impl Replica {
-    /// Compares the directory with `outcome`, and verifies in the region what it lacks. `had` is
-    /// what the last restore has left.
+    /// Compares the directory with `outcome`. If it `is_precious`, verifies in the region what it
+    /// lacks. `had` is what the last restore has left.
     ///
     /// # Errors
     /// [`RunError::Outdated`].
@@ -57,10 +65,18 @@ impl Replica {
         outcome: &Outcome<'_>,
         region: &mut RawRegion,
         had: &Table,
+        is_precious: bool,
+        trust: Option<Trust>,
     ) -> Result<Surveyed, RunError> {
+        let trust = trust.filter(|_| outcome.tree.contents_bytes() > READ_AT_ONCE);
+        if !is_precious && trust.is_none() {
+            return Ok(Surveyed::default());
+        }
         let mut survey = Survey {
             replica: self,
             outcome,
+            is_precious,
+            trust,
             unchanged: self.unchanged(had),
             found: Surveyed::default(),
             linked: HashSet::new(),
@@ -74,7 +90,7 @@ impl Replica {
         let runs = survey.lacking.chunk_by(|a, b| a.place + 1 == b.place);
         for run in runs.flat_map(|run| run.chunks((FETCH_BYTES / chunk_bytes).max(1))) {
             self.check_stop().map_err(failed)?;
-            if !has_all(region, run, chunk_bytes)? {
+            if !read_run(region, run, &mut vec![0; run.len() * chunk_bytes])? {
                 let sequence = outcome.sources.table.sequence;
                 return Err(RunError::Outdated { sequence });
             }
@@ -94,8 +110,13 @@ impl Survey<'_> {
             let (folder, name) = (*descent.state(), &*name);
             let file = tree.entry(Entry { folder, name })?;
             if !tree.node(file)?.is_folder() {
-                self.file(file, || open(descent.folder(), name, FileType::RegularFile))?;
-            } else if let Some(there) = open(descent.folder(), name, FileType::Directory) {
+                let there = of_kind(descent.folder(), name, FileType::RegularFile);
+                if there.is_none_or(|stat| !self.assume(file, &stat)) {
+                    self.file(file, || there.and_then(|_| open(descent.folder(), name)))?;
+                }
+            } else if let Some(there) = of_kind(descent.folder(), name, FileType::Directory)
+                .and_then(|_| open(descent.folder(), name))
+            {
                 descent.enter(name, there, names_of(tree.node(file)?)?, file)?;
             } else {
                 missing.push(file);
@@ -110,9 +131,29 @@ impl Survey<'_> {
         Ok(())
     }
 
+    /// Takes a file to have its chunks, if the marker allows that. Returns whether nothing is left to
+    /// compare.
+    fn assume(&mut self, file: FileId, found: &Stat) -> bool {
+        let (outcome, chunk_bytes) = (self.outcome, self.outcome.tree.chunk_bytes());
+        let trust = self
+            .trust
+            .filter(|_| outcome.sources.table.files.contains_key(&file));
+        let Some(verdict) = trust.and_then(|it| it.judge(outcome, file, found)) else {
+            return false;
+        };
+        self.found.assumed.insert(file, (stamp(found), verdict));
+        if !verdict.is_finished {
+            let mut kept = outcome.sources.recipe(file, chunk_bytes).kept;
+            kept.retain(|chunk| chunk.index * chunk_bytes < found.st_size.unsigned_abs());
+            self.unchanged.0.insert(found.st_ino, kept.clone());
+            self.found.chunks.insert(stamp(found), kept);
+        }
+        verdict.is_finished
+    }
+
     /// `there` opens what the directory has in the file's place.
     fn file(&mut self, file: FileId, there: impl FnOnce() -> Option<File>) -> io::Result<()> {
-        if !self.outcome.sources.table.files.contains_key(&file) {
+        if !self.is_precious || !self.outcome.sources.table.files.contains_key(&file) {
             return Ok(());
         }
         let node = self.outcome.tree.node(file)?;
@@ -142,31 +183,20 @@ impl Survey<'_> {
                 self.lacking.push(*base);
             }
         }
-        self.found.0.insert(stamp(&stat), present);
+        self.found.chunks.insert(stamp(&stat), present);
         Ok(())
     }
 }
 
-/// Opens a name for reading, if it is of this kind. What cannot be opened counts as missing, since
-/// changing its mode would count as a change of the file.
-fn open(folder: &File, name: &[u8], kind: FileType) -> Option<File> {
-    let stat = look_up(folder, name).ok()??;
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let is_kind = FileType::from_raw_mode(stat.st_mode) == kind;
-    is_kind.then(|| openat(folder, name, flags, Mode::empty()).ok().map(File::from))?
+/// What the system says about a name, if it is of this kind.
+fn of_kind(folder: &File, name: &[u8], kind: FileType) -> Option<Stat> {
+    let found = look_up(folder, name).ok()?;
+    found.filter(|stat| FileType::from_raw_mode(stat.st_mode) == kind)
 }
 
-/// Whether some mirror has each of these chunks, which are at neighbouring places.
-fn has_all(region: &mut RawRegion, run: &[Chunk], chunk_bytes: usize) -> Result<bool, Error> {
-    let mut bytes = vec![0; run.len() * chunk_bytes];
-    match region.read(u64::from(run[0].place) * chunk_bytes as u64, &mut bytes) {
-        Ok(()) | Err(Error::Range { .. } | Error::Unreadable { .. }) => {}
-        Err(error) => return Err(error),
-    }
-    for (bytes, chunk) in bytes.chunks_mut(chunk_bytes).zip(run) {
-        if sum(bytes) != chunk.sum && !read_chunk(region, chunk, bytes)? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+/// Opens a name for reading. What cannot be opened counts as missing, since changing its mode would
+/// count as a change of the file.
+fn open(folder: &File, name: &[u8]) -> Option<File> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    openat(folder, name, flags, Mode::empty()).ok().map(File::from)
 }

@@ -106,7 +106,7 @@ impl Compaction {
                 None => remains.zero(bytes, chunk_bytes),
             }
             // The tree would otherwise keep a checksum of every write.
-            self.tree.saved(file, u64::MAX);
+            self.tree.saved(file, u64::MAX, &Default::default());
         }
         if let Some(lost) = self.tree.apply(change)? {
             self.tree.forget(lost);

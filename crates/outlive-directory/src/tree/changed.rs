@@ -58,6 +58,11 @@ impl Changed {
         self.0.get(&chunk).is_some_and(|mark| mark.after >= snapshot)
     }
 
+    /// Whether a chunk may have data. `None` if it is not known to have changed.
+    pub(super) fn has_data(&self, chunk: u64) -> Option<bool> {
+        self.0.get(&chunk).map(|mark| mark.has_data)
+    }
+
     /// How many of them may have data.
     pub(super) fn written_since(&self, snapshot: u64) -> u64 {
         let marks = self.0.iter();

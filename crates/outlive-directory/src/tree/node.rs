@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::changed::Changed;
 use super::names::Names;
 use super::occupied::Occupied;
-use super::written::Written;
+use super::sums::{Expected, Sums};
 use super::{Name, Refusal};
 use crate::change::{Change, Entry, FileId, Kind, Permissions, Time, Touch};
 use crate::reserved::{HISTORY, RELEASE, RESERVE, is_interim, range_in};
@@ -48,7 +48,7 @@ pub struct Node {
     /// Its extended attributes.
     pub attributes: BTreeMap<Name, Box<[u8]>>,
     pub(crate) changed_chunks: Changed,
-    pub(crate) written: Written,
+    pub(crate) sums: Sums,
     pub(crate) stamp: Stamp,
 }
 
@@ -205,7 +205,7 @@ impl Node {
             listed_bytes: 0,
             attributes: BTreeMap::new(),
             changed_chunks: Changed::default(),
-            written: Written::default(),
+            sums: Sums::default(),
             stamp: Stamp::default(),
         }
     }
@@ -295,6 +295,36 @@ impl Node {
         }
     }
 
+    /// What the chunk with this number must hold.
+    pub(crate) fn expected(&self, index: u64) -> Expected {
+        let otherwise = || match self.changed_chunks.has_data(index) {
+            None => self.sums.in_snapshot(index),
+            Some(false) => Expected::ZEROS,
+            Some(true) => Expected::Unknown,
+        };
+        self.sums.since_snapshot(index).unwrap_or_else(otherwise)
+    }
+
+    /// The chunks of which a change leaves some bytes as they are, unless their checksums can be
+    /// continued without those.
+    pub(crate) fn edges(&self, change: &Change<'_>, marking: Marking) -> Vec<u64> {
+        let cleared = match *change {
+            Change::Write { offset, bytes, .. } => {
+                let written = offset..offset + bytes.len() as u64;
+                return self.sums.edges(written, self.size(), marking.chunk_bytes);
+            }
+            Change::Zero { offset, length, .. } if length > 0 => offset..offset + length,
+            Change::Size { size, .. } if size < self.size() => size..self.size(),
+            _ => return Vec::new(),
+        };
+        let touched = marking.touched(cleared.start, cleared.end);
+        let covered = marking.covered(cleared.start, cleared.end, self.size());
+        let mut edges = vec![touched.start, touched.end - 1];
+        edges.dedup();
+        edges.retain(|edge| !covered.contains(edge));
+        edges
+    }
+
     /// Applies a change of contents or attributes. Returns how many chunks may have got data that
     /// they did not have since `marking` began. A record without a time counts as made now, until a
     /// [`Touch`] gives the owner's time.
@@ -307,7 +337,7 @@ impl Node {
                 let end = offset + bytes.len() as u64;
                 let touched = marking.touched(offset, end);
                 written = self.changed_chunks.wrote(touched.clone(), marking.after);
-                self.written.note(offset, bytes, marking.chunk_bytes);
+                self.sums.note(offset, bytes, self.size(), marking.chunk_bytes);
                 self.resize(self.size().max(end), time);
                 self.occupy(|occupied| occupied.fill(touched));
             }
@@ -318,13 +348,19 @@ impl Node {
                 // Its first and last chunk may have data before and behind it.
                 let last = touched.end.saturating_sub(1).max(touched.start);
                 self.changed_chunks.cleared(touched.clone(), marking.after);
-                self.written.forget(touched.clone());
+                self.sums.forget(touched.clone());
                 written = self
                     .changed_chunks
                     .wrote(touched.start..touched.start + 1, marking.after)
                     + self.changed_chunks.wrote(last..touched.end, marking.after);
                 self.resize(self.size().max(offset + length), time);
                 let covered = marking.covered(offset, offset + length, self.size());
+                for edge in [touched.start, last]
+                    .into_iter()
+                    .filter(|it| covered.contains(it))
+                {
+                    self.sums.set(edge, &[]);
+                }
                 self.occupy(|occupied| occupied.clear(&covered));
             }
             Change::Size { size, time, .. } => {
@@ -332,7 +368,7 @@ impl Node {
                     // The chunk that is cut in the middle keeps its beginning.
                     let cut = size / marking.chunk_bytes..size.div_ceil(marking.chunk_bytes);
                     self.changed_chunks.cleared(cut.start..u64::MAX, marking.after);
-                    self.written.forget(cut.start..u64::MAX);
+                    self.sums.forget(cut.start..u64::MAX);
                     written = self.changed_chunks.wrote(cut, marking.after);
                 }
                 // Programs also give back what they reserved behind the end this way.

@@ -184,7 +184,7 @@ fn only_a_write_beyond_the_known_chunks_enlarges_the_directory() {
 
     // A snapshot has them. The file gets a hole, and may then have fewer chunks than its size says.
     tree.mark_from(2, 0);
-    tree.saved(file, 2);
+    tree.saved(file, 2, &Arc::default());
     let size = Change::Size {
         file,
         size: 1 << 20,

@@ -133,6 +133,7 @@ impl Member {
             membership: Membership::new(config.follow_every),
             warning: Mutex::default(),
             outside_warning: Mutex::default(),
+            service_addresses: Mutex::default(),
             listener_warning: Mutex::default(),
             service_warning: Mutex::default(),
             ledger: Mutex::default(),
@@ -303,6 +304,15 @@ impl Member {
     /// would keep clients from this member, and what only the service can know.
     pub fn warn(&self, warning: Option<String>) {
         *lock(&self.inner.shared.outside_warning) = warning;
+    }
+
+    /// Has `outlive status` show which of the service's own addresses this host has, and
+    /// [warn](Self::warn) of one that it lacks.
+    #[doc(hidden)]
+    pub fn report_addresses(&self, held: &[std::net::IpAddr], warning: Option<String>) {
+        *lock(&self.inner.shared.service_addresses) = held.to_vec();
+        self.warn(warning);
+        self.inner.shared.membership.report_now();
     }
 
     /// As [`warn`](Self::warn), for a server on which others build. They may use that one.

@@ -101,6 +101,9 @@ impl Member for Reported {
         standing.journal.used = metrics.journal_used_bytes;
         standing.journal.capacity = metrics.journal_capacity_bytes;
         standing.ledger.clone_from(&lock(&self.shared.ledger));
+        standing
+            .service_addresses
+            .clone_from(&lock(&self.shared.service_addresses));
         standing.warning = self.warning(&standing, &state).unwrap_or_default();
         standing
             .conditions

@@ -70,6 +70,7 @@ pub(super) struct Shared {
     pub(super) warning: Mutex<String>,
     /// What [`Member::warn`](crate::Member::warn) has set.
     pub(super) outside_warning: Mutex<Option<String>>,
+    pub(super) service_addresses: Mutex<Vec<std::net::IpAddr>>,
     /// What [`Member::warn_of_listener`](crate::Member::warn_of_listener) has set.
     pub(super) listener_warning: Mutex<Option<String>>,
     /// The [warning](crate::Service::status_warning) of a primary's service.

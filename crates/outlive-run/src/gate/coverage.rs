@@ -28,9 +28,9 @@ use super::network::{Namespace, Network};
 use super::release::{Meter, Shared};
 use super::rules::Cgroups;
 use super::sweep::{Sweeper, reset_connections, sweep};
+use crate::address::own_addresses;
 use crate::cgroup::Cgroup;
 use crate::mount::WriteBack;
-use crate::relay::own_addresses;
 
 /// Least pause between two looks, and the time for which the answer about a thread is kept.
 const REST: Duration = Duration::from_millis(100);

@@ -24,7 +24,6 @@ mod coverage;
 mod exits;
 mod exposure;
 mod hooks;
-mod netlink;
 mod network;
 mod queue;
 mod release;

@@ -10,12 +10,12 @@ use std::thread;
 use rustix::net::netlink;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::netlink::Netlink;
 use super::queue::Queue;
 use super::release::{self, Shared};
 use super::rules::Scope;
 use super::sweep::reset_connections;
 use super::table::{Nftables, Table};
+use crate::netlink::Netlink;
 
 /// Gates use the upper half of the numbers of queues. Other programs prefer small ones.
 const FIRST_QUEUE: u16 = 1 << 15;

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, netlink, sockopt};
 
 use super::hooks::Word;
-use super::netlink::{Netlink, value_of};
+use crate::netlink::{Netlink, value_of};
 
 /// Packets that may wait. Further ones are dropped, and TCP sends them again.
 const MOST_PACKETS: u32 = 1 << 16;

@@ -20,11 +20,11 @@ use netlink_packet_sock_diag::{AF_INET, AF_INET6, IPPROTO_TCP, SockDiagDestroy, 
 use rustix::net::netlink;
 use serde::{Deserialize, Serialize};
 
-use super::netlink::{Netlink, value_of};
 use super::network::{Namespace, Network};
 use super::queue::Queue;
 use super::table::Nftables;
 use crate::cgroup::{Cgroup, move_to_guards};
+use crate::netlink::{Netlink, value_of};
 use crate::program::Channel;
 use crate::stage;
 

@@ -24,8 +24,8 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, netlink, recv, sockopt};
 
-use super::netlink::Netlink;
 use super::rules::{self, CHAINS, Cgroups, Rule, Scope};
+use crate::netlink::Netlink;
 
 const PREFIX: &str = "outlive-";
 /// Room for one transaction, which takes about a kilobyte for each container.

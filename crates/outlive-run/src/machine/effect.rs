@@ -182,6 +182,7 @@ pub(crate) enum Doing {
 pub(crate) enum Topic {
     Frozen,
     LostPages,
+    Filling,
     MappedStores,
     Directory,
     Mounts,
@@ -196,7 +197,6 @@ pub(crate) enum Topic {
     Relay,
     Lockout,
     Address,
-    HeldAddress,
     TakeoverHook,
     ReleaseHook,
     OtherProgram,

@@ -8,6 +8,7 @@ use outlive::Error;
 use outlive_directory::RunError;
 use rustix::io::Errno;
 
+use crate::address::AddressError;
 use crate::error::SupervisorError;
 use crate::program::ProgramError;
 use crate::service::ServiceError;
@@ -16,7 +17,7 @@ use crate::service::ServiceError;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// Longest pause while the unit or the manager is unreachable.
 const LONGEST_PAUSE_FOR_OTHERS: Duration = Duration::from_millis(500);
-/// Longest pause after a local failure. Each attempt reads the whole directory.
+/// Longest pause after a local failure. Each attempt looks at the whole directory.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// Attempts after a failure that is either brief or permanent.
 const FEW: u32 = 6;
@@ -28,6 +29,7 @@ pub(crate) fn pause_after(error: &SupervisorError, failures: u32) -> Option<Dura
         SupervisorError::Region(error) | SupervisorError::Directory(RunError::Region(error)) => {
             is_about_others(error).then_some(LONGEST_PAUSE_FOR_OTHERS)?
         }
+        SupervisorError::Directory(RunError::Filling { .. }) => LONGEST_PAUSE_FOR_OTHERS,
         SupervisorError::Directory(RunError::Differs { .. }) => LONGEST_PAUSE,
         SupervisorError::Directory(RunError::Change { source, .. } | RunError::Directory { source, .. })
         | SupervisorError::Thread(source)
@@ -66,6 +68,7 @@ impl SupervisorError {
                 ..
             }
             | Self::Directory(RunError::InUse { .. })
+            | Self::Address(AddressError::NoInterface(_))
             | Self::Service(ServiceError::Slow { .. })
             | Self::Program(ProgramError::Lost | ProgramError::User { .. }) => true,
             Self::Service(ServiceError::Io { cause, .. }) => is_shortage(cause),

@@ -31,7 +31,7 @@ pub(super) fn of(numbers: &Numbers, file: FileId, node: &Node, chunk_bytes: u64)
 }
 
 /// With the number 0 the kernel remembers that a name does not exist.
-pub(super) fn of_nothing() -> FileAttr {
+pub(crate) fn of_nothing() -> FileAttr {
     FileAttr {
         ino: INodeNo(0),
         size: 0,

@@ -13,8 +13,7 @@ use fuser::{
     ReplyXattr, Request, SecurityContext, SetAttr, StatxAttr, StatxMask, Whence, WriteFlags, XattrFlags,
 };
 use outlive_directory::{
-    BLOCK_BYTES, Change, Content, Entry, FileId, Kind, NAME_BYTES, Recorder, Refusal, Time,
-    is_followed_attribute,
+    BLOCK_BYTES, Change, Content, Entry, FileId, Kind, NAME_BYTES, Refusal, Time, is_followed_attribute,
 };
 use rustix::fs::{FallocateFlags, fstatvfs};
 
@@ -359,12 +358,8 @@ impl Filesystem for Files {
         reply: ReplyData,
     ) {
         self.writers.note_read(request.pid());
-        let Recorder { journal, replica, .. } = &*self.recorder;
         let file = self.id(file);
-        match journal
-            .check()
-            .and_then(|()| replica.read(file, offset, size as usize))
-        {
+        match self.unless_damaged(self.recorder.read(file, offset, size as usize)) {
             Ok(bytes) => {
                 self.holes.note_cached(file, offset, &bytes);
                 if opened.0 & nix::libc::O_NOATIME == 0 {
@@ -403,7 +398,7 @@ impl Filesystem for Files {
         };
         // The kernel follows other durable writes with an `fsync`, but not asynchronous direct
         // ones.
-        let waits = replies == Replies::Unheld || opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
+        let is_durable = opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
         let whole = offset..offset + bytes.len() as u64;
         match written {
             Ok(written) => {
@@ -414,9 +409,10 @@ impl Filesystem for Files {
                     Err(error) => reply.error(error.into()),
                 };
                 let written = Ok(u32::try_from(written).unwrap_or(u32::MAX));
-                match waits {
-                    true => self.answer_committed(written, answer),
-                    false => answer(written),
+                match replies {
+                    _ if is_durable => self.answer_durable(self.id(file), written, answer),
+                    Replies::Unheld => self.answer_committed(written, answer),
+                    Replies::Held | Replies::Trusted => answer(written),
                 }
             }
             Err(error) if is_gathered => {
@@ -437,8 +433,8 @@ impl Filesystem for Files {
         self.answer_sync(request, self.id(file), reply);
     }
 
-    fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.answer_committed(Ok(()), empty(reply));
+    fn fsyncdir(&self, _: &Request, folder: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.answer_durable(self.id(folder), Ok(()), empty(reply));
     }
 
     fn fallocate(

@@ -79,6 +79,7 @@ pub(crate) use self::hostname::Alias;
 pub(crate) use self::mount::FUSE_DEVICE;
 pub use outlive_directory::is_kept;
 
+pub(crate) use self::mount::FuseMount;
 pub use self::mount::{may_mount, remove_dead_mount};
 pub use self::obstacle::Obstacle;
 pub(crate) use self::stage::run as run_stage;

@@ -62,7 +62,7 @@ fn enter_user_namespace() -> io::Result<()> {
 }
 
 /// A FUSE file system that this process mounted.
-pub(super) struct FuseMount {
+pub(crate) struct FuseMount {
     /// Its root. The path may lead to a later mount by the time that this one is removed.
     root: OwnedFd,
 }
@@ -70,12 +70,22 @@ pub(super) struct FuseMount {
 impl FuseMount {
     /// Mounts over the directory, and returns the device over which the kernel sends its requests.
     pub(super) fn new(directory: &Path) -> Result<(Self, OwnedFd), Failure> {
+        Self::with(directory, MountFlags::empty())
+    }
+
+    /// The same for a file system that cannot be changed.
+    pub(crate) fn read_only(directory: &Path) -> io::Result<(Self, OwnedFd)> {
+        Self::with(directory, MountFlags::RDONLY)
+            .map_err(|failure| io::Error::from_raw_os_error(failure.errno))
+    }
+
+    fn with(directory: &Path, flags: MountFlags) -> Result<(Self, OwnedFd), Failure> {
         // Opened here, since the kernel wants the device to be of the mount's user namespace.
         let device = File::options().read(true).write(true).open(FUSE_DEVICE);
         let device: OwnedFd = device.map_err(Step::OpenDevice.failed())?.into();
         let options =
             CString::new(crate::mount::mount_options(device.as_fd())).map_err(Step::Mount.failed())?;
-        let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME;
+        let flags = flags | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME;
         mount("outlive", directory, MOUNT_TYPE, flags, options.as_c_str()).map_err(Step::Mount.failed())?;
         Ok((Self::at(directory).map_err(Step::Mount.failed())?, device))
     }
@@ -88,7 +98,7 @@ impl FuseMount {
 
     /// Unmounts it, and ends its connection. Each request that a process waits for fails, so that
     /// it can be killed, and no process of the host goes on using the directory.
-    pub(super) fn remove(&self) {
+    pub(crate) fn remove(&self) {
         // Older kernels allow the first only to the host's root, and not every system has the
         // second.
         let _ = self.unmount(UnmountFlags::FORCE);

@@ -10,7 +10,8 @@ use outlive_directory::processes;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
-use super::target::{is_local, own_addresses};
+use super::target::is_local;
+use crate::address::own_addresses;
 
 /// Clones share the last search, which answers for all clients that had connected before it. A
 /// search takes milliseconds, and thousands of clients may arrive together.

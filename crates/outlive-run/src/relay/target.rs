@@ -3,8 +3,9 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use nix::ifaddrs::getifaddrs;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
+
+use crate::address::own_addresses;
 
 /// What a relay does with clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,13 +52,4 @@ async fn connect_to(address: SocketAddr, client: &TcpStream) -> io::Result<TcpSt
 
 pub(crate) fn is_local(address: IpAddr) -> bool {
     address.to_canonical().is_loopback() || address.is_unspecified()
-}
-
-pub(crate) fn own_addresses() -> impl Iterator<Item = IpAddr> {
-    let interfaces = getifaddrs().into_iter().flatten();
-    interfaces.filter_map(|interface| {
-        let address = interface.address?;
-        let v4 = address.as_sockaddr_in().map(|v4| v4.ip().into());
-        v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
-    })
 }

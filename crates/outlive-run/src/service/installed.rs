@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::unistd::{self, Uid};
-use outlive_directory::{History, lock, processes};
+use outlive_directory::{Filler, History, lock, processes};
 use serde::Deserialize;
 use serde_json::json;
 use xxhash_rust::xxh3::Xxh3;
@@ -74,6 +74,13 @@ impl Installed {
             may_differ: may_differ.to_vec(),
             accepts_changes: accepts_changes.into(),
             digests: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn host(&self) -> Filler {
+        Filler {
+            host: self.own.host.clone(),
+            id: self.own.host_id,
         }
     }
 

@@ -96,6 +96,12 @@ pub(crate) trait Service: Senders {
         Ok(None)
     }
 
+    /// Keeps its manager from taking another mount at the directory's path for the owner's, until
+    /// the next start.
+    fn hold_back(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// What a start in `workdir` would execute. `None` if that is no file of this host.
     fn installation(&self, workdir: &Path) -> Option<Installation>;
 

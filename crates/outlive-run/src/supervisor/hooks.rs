@@ -1,57 +1,72 @@
-//! The operator's commands for the moments at which a host begins and ceases to serve.
+//! What a host does when it begins and ceases to serve: it takes or releases the service's
+//! addresses, and runs the operator's commands.
 
 use std::cell::Cell;
 use std::ffi::OsStr;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use outlive_directory::died_as_owner;
 
 use super::host::Host;
-use super::network::floating::Floating;
+use super::owner::Held;
+use crate::address::{OUTLASTS_LEASE, SHORTEST_LEASE};
 use crate::machine::{HookEnd, Topic};
-use crate::relay::own_addresses;
 use crate::shell::{Shell, ShellError};
 
 pub(super) struct Hooks {
     /// The last supervisor of this directory was killed while it served.
     may_be_engaged: bool,
-    pub(super) floating: Floating,
 }
 
 impl Hooks {
     pub(super) fn new(host: &Host<'_>) -> Self {
         Self {
             may_be_engaged: died_as_owner(&host.files()),
-            floating: Floating::of(host.options.on_takeover.as_deref()),
         }
     }
 
-    /// Runs the hook for takeovers while this host `may_serve`. After that, another host may run
-    /// its own.
-    pub(super) fn engage(&mut self, host: &Host<'_>, may_serve: impl Fn() -> bool) -> HookEnd {
-        let is_cut = Cell::new(false);
-        let is_wanted = || {
-            is_cut.update(|is_cut| is_cut || host.orders.is_stopping() || !may_serve());
-            !is_cut.get()
-        };
-        let before = Vec::from_iter(own_addresses());
-        let failure = run(host, host.options.on_takeover.as_deref(), &is_wanted);
-        if failure.is_some() && !is_wanted() {
-            return HookEnd::CutShort;
-        }
-        self.floating.has_engaged(&before);
-        failure.map_or(HookEnd::Done, |how| HookEnd::Failed(how.to_string()))
-    }
-
-    /// Runs the hook for releases. If it `may_be_needless`, its failure counts only if there was
-    /// something to undo.
+    /// Gives the addresses up, and runs the hook for releases. If that `may_be_needless`, its failure
+    /// counts only if there was something to undo.
     pub(super) fn release(&self, host: &Host<'_>, may_be_needless: bool) {
+        host.addresses.iter().for_each(|it| it.release());
         let failure = run(host, host.supervision.on_release.as_deref(), &|| true);
-        let counts = !may_be_needless || self.may_be_engaged && !self.floating.is_released();
-        let warning = failure.filter(|_| counts).map(|how| {
+        let warning = failure.filter(|_| !may_be_needless || self.may_be_engaged).map(|how| {
             format!("--on-release failed here ({how}): see to it that clients do not come to this host, repair the command, and start this host again")
         });
         host.warn(Topic::ReleaseHook, warning);
+    }
+}
+
+/// Takes the addresses, and runs the hook for takeovers, while this host may serve. After that,
+/// another host may do the same.
+pub(super) fn engage(host: &Host<'_>, held: &Held) -> HookEnd {
+    let is_cut = Cell::new(false);
+    let is_wanted = || {
+        is_cut.update(|is_cut| is_cut || host.orders.is_stopping() || !held.may_serve());
+        !is_cut.get()
+    };
+    if let Some(addresses) = &host.addresses {
+        // An address outlasts a lease that is too short for it, and so does the successor's wait.
+        let (lease, extension) = (
+            held.directory.parts().2,
+            SHORTEST_LEASE.saturating_sub(host.keeping.lease),
+        );
+        let margin = host.options.suspect_after.saturating_sub(host.keeping.lease);
+        let wait = (extension + OUTLASTS_LEASE).saturating_sub(margin);
+        addresses.hold(Instant::now() + wait, move || match lease.left() {
+            Duration::ZERO => Duration::ZERO,
+            left => left.saturating_add(extension),
+        });
+        addresses.await_outcome(is_wanted);
+        if !is_wanted() {
+            return HookEnd::CutShort;
+        }
+    }
+    match run(host, host.options.on_takeover.as_deref(), &is_wanted) {
+        Some(_) if !is_wanted() => HookEnd::CutShort,
+        Some(how) => HookEnd::Failed(how.to_string()),
+        None => HookEnd::Done,
     }
 }
 

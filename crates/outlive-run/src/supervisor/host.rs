@@ -20,12 +20,13 @@ use super::site::peers::Peers;
 use super::state::State;
 use super::surroundings::Place;
 use super::{RunOptions, Supervision, protection};
+use crate::address::Holder;
 use crate::error::SupervisorError;
 use crate::gate::Hooks;
 use crate::launch::{Hostname, Launch};
 use crate::machine::{Clients, Config, Doing, Kind, Topic, lease};
 use crate::notice::Notice;
-use crate::program::{Program, ProgramOptions, make_directory};
+use crate::program::{Program, ProgramOptions, make_directory, user_id};
 use crate::relay::{Admits, Relay, Target};
 use crate::service::Service;
 use crate::service::installed::Installed;
@@ -48,6 +49,7 @@ pub(super) struct Host<'a> {
     pub(super) unused: Unused,
     pub(super) orders: Arc<Inbox>,
     pub(super) relay: Option<Relay>,
+    pub(super) addresses: Option<Holder>,
     pub(super) state: Arc<State>,
     pub(super) peers: Peers,
     /// How a host that has not joined yet keeps the directory.
@@ -56,6 +58,8 @@ pub(super) struct Host<'a> {
     pub(super) hooks: Option<Hooks>,
     /// The last problem that was said to be tried again, without its digits.
     said_retrying: String,
+    /// The last warning about an address that was said.
+    said_of_address: Option<String>,
 }
 
 impl<'a> Host<'a> {
@@ -116,8 +120,23 @@ impl<'a> Host<'a> {
             .as_ref()
             .map(|it| it.listen(&remark))
             .transpose()?;
-        let instructions = Arc::new(Instructions::new(directory.clone(), supervision.not_kept.clone()));
+        // Another manager may start any part of its service as root.
+        let user = if supervision.managed.is_some() {
+            0
+        } else {
+            user_id(&options.program)?
+        };
+        let instructions = Arc::new(Instructions::new(
+            directory.clone(),
+            supervision.not_kept.clone(),
+            user,
+        ));
         let state = Arc::new(State::new(Disk::watch(&directory, &instructions)?));
+        let shown = Arc::clone(&state);
+        let addresses = Some(&supervision.addresses).filter(|it| !it.is_empty());
+        let addresses = addresses
+            .map(|it| Holder::start(it, move |report| shown.note_addresses(report)))
+            .transpose()?;
         let (reporter, orders) = member::join(&session, profile, &state, &instructions, orders)?;
         supervision.observer.attach(&state);
         let config = Config {
@@ -138,6 +157,7 @@ impl<'a> Host<'a> {
         let mut host = Self {
             keeping: Keeping {
                 adopt: supervision.adopt,
+                filler: Some(installed.host()),
                 has_joined: false,
                 growth: Some((session.clone(), supervision.max_size.unwrap_or(u64::MAX))),
                 program: name,
@@ -154,6 +174,7 @@ impl<'a> Host<'a> {
             unused: Unused::default(),
             hooks: None,
             said_retrying: String::new(),
+            said_of_address: None,
             session,
             options,
             supervision,
@@ -161,6 +182,7 @@ impl<'a> Host<'a> {
             service,
             orders,
             relay,
+            addresses,
             state,
         };
         protection::try_gate(&mut host);
@@ -262,6 +284,14 @@ impl<'a> Host<'a> {
         }
     }
 
+    /// Says a new warning about an address, which another thread has set.
+    pub(super) fn pass_on_addresses(&mut self) {
+        let warning = self.state.warning(Topic::Address);
+        if std::mem::replace(&mut self.said_of_address, warning.clone()) != warning {
+            warning.into_iter().for_each(|text| self.remark(text));
+        }
+    }
+
     /// Says that directory and region are being made equal.
     pub(super) fn say_comparing(&self) {
         self.state.set(Doing::Starting {
@@ -317,7 +347,10 @@ fn command(
         options.stop_signal,
         supervision.stop_command.clone(),
     )?;
-    let kind = match supervision.check.is_some() || options.forwarding.is_some() {
+    let kind = match supervision.check.is_some()
+        || options.forwarding.is_some()
+        || !supervision.addresses.is_empty()
+    {
         true => Kind::Service,
         false if command.has_stream_input() => Kind::PipedJob,
         false => Kind::Job,

@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 use outlive::status::{RegionId, RegionView};
 use outlive::{Error, OpenOptions, Primary, RegionSpec};
 use outlive_directory::{
-    Chooser, Owned, RunError, clock, lacks_mirror, last_surroundings, note_loss, pause_count, regions_for,
-    was_owner,
+    Chooser, Filler, Owned, RunError, clock, lacks_mirror, last_surroundings, note_loss, pause_count,
+    regions_for, was_owner,
 };
 
 use super::host::Host;
 use super::owner::{Owner, Succession};
 use super::site::other_site;
 use super::{Changed, Role};
+use crate::address::Holder;
 use crate::error::SupervisorError;
 use crate::machine::{Event, Outcome, RegionOwner, Survey, retry};
 use crate::program::make_directory;
@@ -29,6 +30,8 @@ pub(super) struct Joining<'a> {
     region: Option<RegionId>,
     /// Another site has answered since the last survey. This host's own may have been restored.
     has_met_other_site: bool,
+    /// The host that was filling the region at the last survey.
+    filler: Option<Filler>,
 }
 
 impl<'a> Joining<'a> {
@@ -37,6 +40,7 @@ impl<'a> Joining<'a> {
             new_region,
             region: None,
             has_met_other_site: false,
+            filler: None,
         }
     }
 
@@ -80,6 +84,7 @@ impl<'a> Joining<'a> {
         host.keeping.refuse_source(&files)?;
         let workdir = launch.folder(&launch.choose(last_surroundings(&files))?);
         host.service.refuse_region(&workdir, &files)?;
+        host.addresses.iter().try_for_each(Holder::refuse_taken)?;
         let most = host.supervision.max_size.unwrap_or(u64::MAX);
         let create = |region| {
             host.session
@@ -113,6 +118,14 @@ impl<'a> Joining<'a> {
         if std::mem::take(&mut self.has_met_other_site) && self.region != Some(region.id) {
             return Err(RunError::Replaced { dir: host.files() }.into());
         }
+        // Whatever keeps this host from finding that out is met again when it opens the region.
+        let filler = || Filler::of(&mut session.backup(&options.name).ok()?).ok()?;
+        self.filler = (!host.keeping.adopt && region.generation > 0)
+            .then(filler)
+            .flatten();
+        if self.filler != host.keeping.filler {
+            self.refuse_unfilled()?;
+        }
         Ok(Event::Surveyed(Survey {
             generation: region.generation,
             owner: match region.owner_alive {
@@ -122,6 +135,11 @@ impl<'a> Joining<'a> {
             },
             may_open,
         }))
+    }
+
+    /// No host follows a region that is being filled, and only its filler opens it.
+    pub(super) fn refuse_unfilled(&self) -> Result<(), RunError> {
+        self.filler.clone().map_or(Ok(()), |filler| Err(filler.into()))
     }
 
     pub(super) fn recover(&mut self, host: &mut Host<'_>, error: SupervisorError, has_joined: bool) -> Event {

@@ -96,6 +96,7 @@ impl Supervisor<'_> {
         loop {
             let (effects, task) = machine.handle(clock::now(), self.host.orders.take(), event);
             effects.into_iter().for_each(|effect| self.apply(effect));
+            self.host.pass_on_addresses();
             event = match task {
                 Task::Exit(outcome) => return outcome,
                 task => self.perform(task).unwrap_or_else(Event::Failed),
@@ -149,12 +150,13 @@ impl Supervisor<'_> {
             }
             (Task::Open { has_joined }, _) => joining::open(host, has_joined)?,
             (Task::Follow { has_joined }, _) => {
+                joining.refuse_unfilled()?;
                 protection::prepare_gate(host);
                 let standby = Standby::start(host, has_joined)?;
                 (Role::Standby(Box::new(standby)), Ok(Event::Following))
             }
             (Task::Read(read), Role::Standby(mut standby)) => {
-                let event = standby.read(host, &self.hooks, read);
+                let event = standby.read(host, read);
                 (Role::Standby(standby), event)
             }
             (
@@ -165,7 +167,7 @@ impl Supervisor<'_> {
                 Role::Standby(standby),
             ) => standby.take_over(host, notes_from, has_joined)?,
             (task, Role::Owner(mut owner)) => {
-                let event = owner.perform(host, &mut self.hooks, task);
+                let event = owner.perform(host, task);
                 (Role::Owner(owner), event)
             }
             (task, _) => unreachable!("the task {task:?} does not suit this host's role"),

@@ -7,9 +7,9 @@ use std::time::Duration;
 use outlive::Error;
 use outlive::reading::Suspicion;
 use outlive::status::RegionId;
-use outlive_directory::{Owned, clock};
+use outlive_directory::{Owned, OwnedStatus, clock};
 
-use super::hooks::Hooks;
+use super::hooks;
 use super::host::{Host, STOP_POLL};
 use super::joining::hold_others_back;
 use super::monitors::watchdog::Watchdog;
@@ -21,8 +21,8 @@ use crate::error::SupervisorError;
 use crate::machine::lease::Predecessor;
 use crate::machine::software::{Mismatch, Software};
 use crate::machine::{
-    Aftermath, Cleanup, Closing, Effect, Event, Loss, Note, Observation, PutBack, RunView, StartError, Task,
-    Tenure, Topic, retry,
+    Aftermath, Cleanup, Closing, Effect, Event, FOLLOW_EVERY, Loss, Note, Observation, PutBack, RunView,
+    StartError, Task, Tenure, Topic, retry,
 };
 use crate::notice::Notice;
 use crate::service::installed::recorded;
@@ -86,7 +86,7 @@ impl Held {
         damage.or_else(|| self.directory.await_end(Duration::ZERO).map(Loss::Ended))
     }
 
-    fn may_serve(&self) -> bool {
+    pub(super) fn may_serve(&self) -> bool {
         self.leased_until() > clock::now() && self.loss().is_none()
     }
 }
@@ -101,6 +101,20 @@ fn reviser(host: &Host<'_>, directory: &Owned) -> Revise {
             state.require(requirements(history));
         })
     })
+}
+
+/// Has the status say how far the region is filled, and the log when that begins and ends.
+fn report_fill(host: &Host<'_>, status: &OwnedStatus) {
+    let warning = status.filled_bytes.map(|filled| {
+        let percent = (100 * filled / status.directory_bytes.max(1)).min(99);
+        format!("the region has {percent} % of the files so far: until it has all, this host has the only copy, and no other host can take over")
+    });
+    match (host.state.warns_of(Topic::Filling), &warning) {
+        (false, Some(warning)) => host.remark(warning.clone()),
+        (true, None) => host.remark("the region has all files now".to_owned()),
+        _ => {}
+    }
+    host.state.warn(Topic::Filling, warning);
 }
 
 impl Owner {
@@ -188,19 +202,14 @@ impl Owner {
         }
     }
 
-    pub(super) fn perform(
-        &mut self,
-        host: &mut Host<'_>,
-        hooks: &mut Hooks,
-        task: Task,
-    ) -> Result<Event, SupervisorError> {
+    pub(super) fn perform(&mut self, host: &mut Host<'_>, task: Task) -> Result<Event, SupervisorError> {
         Ok(match task {
-            Task::Engage => Event::Hook(hooks.engage(host, || self.held.may_serve())),
+            Task::Engage => Event::Hook(hooks::engage(host, &self.held)),
             Task::AskPeers(time) => Event::Peers(host.peers.within(time)),
             Task::Start => self
                 .start(host)?
                 .map_or_else(Event::NotStarted, |()| Event::Started),
-            Task::Watch(time) => Event::Observed(self.observe(host, hooks, time)?),
+            Task::Watch(time) => Event::Observed(self.observe(host, time)?),
             Task::SignalAll => {
                 let running = self.run.as_ref().zip(self.stage.as_ref());
                 Event::Signalled(running.is_some_and(|(run, stage)| run.signal_all(stage)))
@@ -245,14 +254,9 @@ impl Owner {
         Ok(())
     }
 
-    fn observe(
-        &mut self,
-        host: &Host<'_>,
-        hooks: &mut Hooks,
-        time: Duration,
-    ) -> Result<Observation, SupervisorError> {
+    fn observe(&mut self, host: &Host<'_>, time: Duration) -> Result<Observation, SupervisorError> {
         let run = match self.run.as_mut().zip(self.stage.as_mut()) {
-            Some((run, stage)) => run.watch(host, hooks, stage, time)?,
+            Some((run, stage)) => run.watch(host, stage, time)?,
             None => {
                 host.orders.await_any(time);
                 RunView::default()
@@ -265,6 +269,7 @@ impl Owner {
         host.warn(Topic::LostPages, held.directory.lost_pages().warning());
         host.pass_on(held.directory.remarks());
         let is_unit_slow = status.waiting.is_some_and(|time| time >= SLOW_UNIT);
+        report_fill(host, &status);
         host.state.set_figures(status);
         Ok(Observation {
             loss: held.loss(),
@@ -321,6 +326,12 @@ impl Owner {
 
     fn close(&self, host: &mut Host<'_>, note: Note, closing: Closing) -> Result<(), SupervisorError> {
         let (held, directory) = (&self.held, Arc::clone(&self.held.directory));
+        // The files are about to return to their path, and no host will run the program again.
+        while matches!(note, Note::Finished | Note::FailedEverywhere(_))
+            && directory.is_incomplete()
+            && held.loss().is_none()
+            && !host.orders.await_stop(FOLLOW_EVERY)
+        {}
         // A host that goes on needs its directory back, so it waits for all that has it open.
         let limit = if host.orders.is_stopping() {
             RELEASES_WITHIN
@@ -397,7 +408,7 @@ impl Owner {
 
     pub(super) fn vacate(self, host: &Host<'_>, put_back: PutBack) {
         // The next owner has it.
-        host.warn(Topic::LostPages, None);
+        host.end_warnings(&[Topic::LostPages, Topic::Filling]);
         let is_last = put_back == PutBack::Yes || put_back == PutBack::IfLast && host.peers.have_all_ended();
         if is_last && let Err(error) = self.held.directory.put_back() {
             host.remark(format!("the files could not be put back: {error}"));

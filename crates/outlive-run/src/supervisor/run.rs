@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use super::hooks::Hooks;
 use super::host::Host;
 use super::monitors::below::Below;
 use super::monitors::check::Checked;
@@ -32,7 +31,7 @@ use crate::service::{Running, ServiceError, Start};
 /// an order has so long to arrive.
 const ORDER_WITHIN: Duration = Duration::from_millis(50);
 /// The warnings that end with a run.
-const WARNINGS: [Topic; 11] = [
+const WARNINGS: [Topic; 10] = [
     Topic::Frozen,
     Topic::MappedStores,
     Topic::Check,
@@ -43,7 +42,6 @@ const WARNINGS: [Topic; 11] = [
     Topic::Parts,
     Topic::Unused,
     Topic::Lockout,
-    Topic::Address,
 ];
 
 /// The mounted directory, and the namespaces for its program. It stays while a program that has
@@ -203,7 +201,6 @@ impl Run {
     pub(super) fn watch(
         &mut self,
         host: &Host<'_>,
-        hooks: &mut Hooks,
         stage: &mut Stage,
         time: Duration,
     ) -> Result<RunView, SupervisorError> {
@@ -225,7 +222,7 @@ impl Run {
             return Err(SupervisorError::Astray { directory });
         }
         host.place.check_link()?;
-        self.warn(host, hooks, stage);
+        self.warn(host, stage);
         view.checks
             .extend(self.checks.iter().flat_map(Receiver::try_iter));
         view.checks
@@ -239,7 +236,7 @@ impl Run {
     }
 
     /// Begins and ends the warnings on which no decision depends.
-    fn warn(&mut self, host: &Host<'_>, hooks: &mut Hooks, stage: &mut Stage) {
+    fn warn(&mut self, host: &Host<'_>, stage: &mut Stage) {
         let (now, problem) = (Instant::now(), host.state.disk.problem(Instant::now()));
         let had_problem = std::mem::replace(&mut self.has_disk_problem, problem.is_some());
         if let Some(problem) = problem.filter(|_| !had_problem) {
@@ -253,9 +250,6 @@ impl Run {
             self.runaway = outside.sole_container;
         }
         host.warn(Topic::Parts, self.running.warning());
-        if !self.is_asked_to_end && !host.state.warns_of(Topic::Frozen) {
-            host.warn(Topic::Address, hooks.floating.warning(now));
-        }
         if !matches!(host.state.doing(), Some(Doing::Running { .. })) {
             self.unready_at = now;
         }

@@ -6,7 +6,6 @@ use outlive::reading::{Follow, Suspicion};
 use outlive::{Backup, BackupOptions, Error, Set, SetKind, TakeoverOptions};
 use outlive_directory::{Chooser, Follower, LOST, Owned, RunError, Surroundings, clock};
 
-use super::hooks::Hooks;
 use super::host::Host;
 use super::joining::{gather_volumes, hold_others_back};
 use super::monitors::fitness::Fitness;
@@ -14,6 +13,7 @@ use super::network::ports::is_taken;
 use super::options::settings;
 use super::owner::{Owner, Succession, Takeover};
 use super::{Changed, Role};
+use crate::cover::Cover;
 use crate::enter::runs_here;
 use crate::error::SupervisorError;
 use crate::machine::{
@@ -27,19 +27,20 @@ const BATCH_BYTES: u64 = 4 << 20;
 /// How often a host asks whether a damaged snapshot was replaced.
 const REPAIR_POLL: Duration = Duration::from_millis(200);
 /// The warnings that only a standby has.
-const WARNINGS: [Topic; 6] = [
+const WARNINGS: [Topic; 5] = [
     Topic::OtherProgram,
     Topic::OtherSoftware,
     Topic::OtherSettings,
     Topic::Refused,
     Topic::Unfit,
-    Topic::HeldAddress,
 ];
 
 pub(super) struct Standby {
     backup: Backup,
     follower: Follower,
     fitness: Fitness,
+    /// `None` until the files are away from their path. Then it has the outcome of one try.
+    cover: Option<Option<Cover>>,
     /// What the region remembered when this host last chose the program's surroundings.
     remembered: Option<Surroundings>,
     /// Why this host suspects the owner, and since when.
@@ -65,6 +66,7 @@ impl Standby {
             backup,
             follower,
             fitness: Fitness::new(host)?,
+            cover: None,
             remembered: None,
             suspicion: None,
         })
@@ -74,16 +76,11 @@ impl Standby {
         stop(host, &self.follower, is_orderly);
     }
 
-    pub(super) fn read(
-        &mut self,
-        host: &mut Host<'_>,
-        hooks: &Hooks,
-        read: Read,
-    ) -> Result<Event, SupervisorError> {
+    pub(super) fn read(&mut self, host: &mut Host<'_>, read: Read) -> Result<Event, SupervisorError> {
         if host.orders.await_stop(read.pause) {
             return Ok(Event::Done);
         }
-        match self.follow(host, hooks, read) {
+        match self.follow(host, read) {
             Err(SupervisorError::Region(error)) => self.outlast(host, error),
             followed => followed,
         }
@@ -100,7 +97,7 @@ impl Standby {
         Ok(Event::Done)
     }
 
-    fn follow(&mut self, host: &mut Host<'_>, hooks: &Hooks, read: Read) -> Result<Event, SupervisorError> {
+    fn follow(&mut self, host: &mut Host<'_>, read: Read) -> Result<Event, SupervisorError> {
         if self.read_if_needed(host)? || host.orders.is_stopping() {
             return Ok(Event::Done);
         }
@@ -142,8 +139,9 @@ impl Standby {
             }),
         };
         if seen.sequence > 0 && !seen.is_behind {
+            self.cover.get_or_insert_with(|| cover(host));
             self.compare_with_owner(host)?;
-            self.fitness.scan(host, hooks, &region.owner);
+            self.fitness.scan(host, &region.owner);
         }
         (seen.lack, seen.requirements) = self.fitness.lack(host, &self.follower, seen.suspected.is_some());
         Ok(Event::Followed(seen))
@@ -310,6 +308,7 @@ impl Standby {
             }
         };
         taken.primary.stay_open();
+        self.cover = None;
         host.end_warnings(&WARNINGS);
         host.pass_on(self.follower.remarks());
         let certificate = taken.certificate.clone();
@@ -336,6 +335,24 @@ impl Standby {
         (host.tell)(Notice::TakenOver { certificate });
         Owner::begin(host, directory, succession)
     }
+}
+
+/// Only a mount that other processes see can keep them from reading the empty folder.
+fn cover(host: &Host<'_>) -> Option<Cover> {
+    let program = &host.options.program;
+    if !program.shared_mount || host.files() == program.directory {
+        return None;
+    }
+    let covered = host
+        .service
+        .hold_back()
+        .and_then(|()| Cover::over(&program.directory));
+    let remark = |error: &_| {
+        host.remark(format!(
+            "the directory's path looks empty on this backup host: {error}"
+        ))
+    };
+    covered.inspect_err(remark).ok()
 }
 
 fn stop(host: &Host<'_>, follower: &Follower, is_orderly: bool) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use outlive::status::{Condition, MemberState};
 use outlive_directory::{OwnedStatus, lock};
 
 use super::monitors::disk::Disk;
+use crate::address::Report;
 use crate::machine::{Doing, FOLLOW_EVERY, Topic};
 
 /// The warnings on which other processes act.
@@ -38,6 +40,7 @@ pub(crate) struct State {
     /// The answer to the last order to restart.
     restarted: Mutex<Restarted>,
     warnings: Mutex<BTreeMap<Topic, String>>,
+    addresses: Mutex<Vec<IpAddr>>,
     protection: Mutex<(Option<Protection>, GateWaits)>,
 }
 
@@ -53,6 +56,7 @@ impl State {
             requirements: AtomicU64::default(),
             restarted: Mutex::default(),
             warnings: Mutex::default(),
+            addresses: Mutex::default(),
             protection: Mutex::default(),
         }
     }
@@ -107,6 +111,12 @@ impl State {
         before != Some(protection)
     }
 
+    pub(super) fn note_addresses(&self, report: &Report) {
+        lock(&self.addresses).clone_from(&report.held);
+        self.warn(Topic::Address, report.warning.clone());
+        self.membership.report_now();
+    }
+
     /// Sets or ends a warning. Returns whether that is a change.
     pub(super) fn warn(&self, topic: Topic, warning: Option<String>) -> bool {
         let before = match warning.clone() {
@@ -158,6 +168,7 @@ impl State {
             }
         }
         standing.restarted = Some(lock(&self.restarted).clone());
+        standing.service_addresses.clone_from(&lock(&self.addresses));
         (standing.protection, standing.gate) = *lock(&self.protection);
         let warnings = lock(&self.warnings).clone();
         let held = CONDITIONS

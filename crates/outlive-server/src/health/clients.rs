@@ -67,7 +67,9 @@ fn other_setting(backup: &MemberView, primary: &MemberView) -> Option<&'static s
         _ if !apart => return None,
         _ if own.listen.is_none() && needed.listen.is_some() => "has no --listen, unlike the primary",
         _ if !own.has_sentinel && needed.has_sentinel => "has no --sentinel, unlike the primary",
-        _ if !own.moves_address && needed.moves_address => "has no --on-takeover, unlike the primary",
+        _ if !own.moves_address && needed.moves_address => {
+            "has no --address or --on-takeover, unlike the primary"
+        }
         _ if ports.is_some_and(|(own, needed)| own != needed) => "has another --port than the primary",
         _ if own.arguments != needed.arguments => {
             "has other arguments or another --workdir than the primary, beyond its own directory, name and IP address (what has to differ belongs in a configuration file or the environment)"

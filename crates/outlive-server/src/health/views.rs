@@ -86,6 +86,17 @@ pub fn protections(pair: &PairView) -> Vec<String> {
     [in_words(shown) + &waits].into_iter().chain(others).collect()
 }
 
+/// Says which member has the service's own addresses, if one has.
+pub fn service_addresses(pair: &PairView) -> Option<String> {
+    let mut living = members(pair).filter(|member| member.state.lives());
+    let holder = living.find(|member| !member.service_addresses.is_empty())?;
+    Some(format!(
+        "{} on {}",
+        holder.service_addresses.join(" and "),
+        holder.address
+    ))
+}
+
 fn in_words(protection: Protection) -> String {
     match protection {
         Protection::Gate => "packets wait for earlier writes".to_owned(),

@@ -141,8 +141,17 @@ impl Plan {
             }
             files.push((option, std::mem::replace(value, format!("{folder}/{option}"))));
         }
-        if !files.is_empty() {
-            self.drop_in = Some((self.instance.drop_in(&unit), settings::credentials(&files)?));
+        let sets_address = given.is_typed("address");
+        if !files.is_empty() || sets_address {
+            let rights = if sets_address {
+                settings::RIGHTS_FOR_ADDRESSES
+            } else {
+                ""
+            };
+            self.drop_in = Some((
+                self.instance.drop_in(&unit),
+                settings::credentials(&files)? + rights,
+            ));
         }
         Ok(())
     }

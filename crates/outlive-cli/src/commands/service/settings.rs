@@ -146,6 +146,14 @@ pub(super) fn joined(words: &[String]) -> String {
     Vec::from_iter(quoted).join(" ")
 }
 
+/// What such a drop-in adds for `--address`.
+pub(super) const RIGHTS_FOR_ADDRESSES: &str = "\
+CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW
+AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
+RestrictAddressFamilies=AF_NETLINK AF_PACKET
+PrivateUsers=no
+";
+
 /// The drop-in that gives a service these files under these names.
 pub(super) fn credentials(files: &[(&str, String)]) -> Result<String, Failure> {
     let mut text = format!("{HEADING}[Service]\n");

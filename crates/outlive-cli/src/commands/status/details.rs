@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use outlive::Level;
 use outlive::status::{BuildView, MemberView, PairView, RdmaBinding, RdmaRegionView, StatusView, UnitView};
 use outlive_server::health::pairs::{Service, is_full, why_idle};
-use outlive_server::health::views::{LABEL, host_of, last_served, protections};
+use outlive_server::health::views::{LABEL, host_of, last_served, protections, service_addresses};
 use outlive_server::health::{managers, transports};
 
 use super::ledger;
@@ -229,6 +229,9 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
         (Service::Served, Some(sets)) => format!("the backup is {} behind", count(sets, "set")),
     };
     let mut text = format!("pair {} ({lag})\n{members}", pair.name);
+    if let Some(addresses) = service_addresses(pair) {
+        text.push_str(&format!("\naddress: {addresses}"));
+    }
     for protection in protections(pair) {
         text.push_str(&format!("\nprotection: {protection}"));
     }

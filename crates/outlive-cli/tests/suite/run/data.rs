@@ -147,7 +147,7 @@ fn a_start_is_refused_while_a_link_leads_to_data_outside() {
         ("wal", "../fast"),
         ("db", "../shop.db"),
         ("sh", "/bin/sh"),
-        ("etc", "/etc"),
+        ("settings", "/proc/sys"),
     ] {
         std::os::unix::fs::symlink(target, hosts.world.path("a").join(link)).unwrap();
     }
@@ -178,6 +178,8 @@ fn a_standby_whose_directory_is_moved_or_removed_makes_it_again() {
     second.await_event("standing_by", 2);
     second.process.stop();
     fs::remove_dir_all(second.files()).unwrap();
+    let dir = second.dir.display();
+    assert!(super::shell(&format!("umount -l {dir} || fusermount3 -uz {dir}")));
     fs::remove_dir(&second.dir).unwrap();
     first.process.kill();
     second.process.signal(Signal::CONT);

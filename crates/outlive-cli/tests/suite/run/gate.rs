@@ -386,7 +386,9 @@ fn writes_wait_while_another_process_is_connected_to_a_unix_socket() {
         host.await_words("7000.sock, whose replies cannot be held");
         hosts.await_member(|member| member["protection"] == "waiting_writes");
 
-        drop(client);
+        // The program closes its end once it has seen that the client is done.
+        rustix::net::shutdown(&client.0, rustix::net::Shutdown::Write).unwrap();
+        assert!(client.reply().is_err());
         hosts.serve.process.stop();
         by_tcp.ask(&host, "w");
         hosts.resume_unit();

@@ -2,8 +2,10 @@
 
 use std::fs;
 
-use super::{Hosts, IDLES, eventually};
-use crate::support::noise;
+use serde_json::json;
+
+use super::{Hosts, IDLES, can_run_programs, eventually};
+use crate::support::{World, noise};
 
 #[test]
 fn contents_and_names_outgrow_the_first_region_under_a_standby() {
@@ -50,6 +52,25 @@ fn status_and_log_warn_before_the_room_ends_and_their_remedy_works() {
     second.await_event("running", 1);
     (full..full + 10).for_each(|number| write(&second.dir, number).unwrap());
     eventually(|| !hosts.status().contains("nearly full"));
+}
+
+#[test]
+fn the_directory_promises_only_its_share_of_a_disk_on_which_its_medium_grows() {
+    if !can_run_programs() {
+        return;
+    }
+    let world = World::with_media("160MiB");
+    let any = json!({"control": "127.0.0.1:0", "data": "127.0.0.1:0"});
+    let (serve, name) = (world.serve_again_with(&any, &["--grow"]), "shares".to_owned());
+    let hosts = Hosts { world, serve, name };
+    let host = hosts.host("a", IDLES);
+    host.await_event("running", 1);
+    let room = |path: &std::path::Path| {
+        let disk = rustix::fs::statvfs(path).unwrap();
+        disk.f_bavail * disk.f_frsize
+    };
+    eventually(|| room(&host.dir) > room(&host.files()) / 3);
+    assert!(room(&host.dir) < room(&host.files()) / 2);
 }
 
 #[test]

@@ -22,7 +22,11 @@ fn a_program_that_refuses_relayed_clients_is_warned_of_until_it_admits_them() {
                 }
             }
         });
-        let _host = hosts.host_with("a", &["--listen", "10.77.9.1:6379", "--port", "6380"], IDLES);
+        let _host = hosts.host_with(
+            "a",
+            &["--listen", "10.77.9.1:6379", "--port", "6380", "--hide-clients"],
+            IDLES,
+        );
         hosts.await_warning("--requirepass");
         hosts.await_warning("-DENIED local clients only");
         admits.store(true, Ordering::Relaxed);

@@ -51,22 +51,15 @@ fn data_outside_the_directory_is_warned_of_until_that_is_accepted() {
 }
 
 #[test]
-fn a_standby_with_another_floating_address_is_not_ok() {
-    let Some(hosts) = Hosts::new() else { return };
-    let start = |name, hook| hosts.host_with(name, &["--on-takeover", hook], IDLES);
-    let first = start("a", ": 192.0.2.100/24 dev eth0");
-    first.await_event("running", 1);
-    let second = start("b", ": 192.0.2.101/24 dev eth0");
-    hosts.await_warning("192.0.2.101 here, 192.0.2.100 there");
-    second.end();
-    let _second = start("b", ": 192.0.2.100/24 dev ens3");
-    eventually(|| hosts.status().starts_with("ok"));
-}
-
-#[test]
 fn a_host_that_lacks_its_address_is_not_ok() {
     let Some(hosts) = Hosts::new() else { return };
-    let start = |name, address| hosts.host_with(name, &["--listen", address, "--port", "7001"], IDLES);
+    let start = |name, address| {
+        hosts.host_with(
+            name,
+            &["--listen", address, "--port", "7001", "--hide-clients"],
+            IDLES,
+        )
+    };
     let _first = start("a", "192.0.2.21:7000");
     hosts.await_warning("lacks the address 192.0.2.21");
     let _second = start("b", "192.0.2.22:7000");

@@ -94,13 +94,19 @@ fn the_files_return_to_their_path_only_where_the_program_ends_for_good() {
 }
 
 #[test]
-fn files_that_root_puts_at_a_backup_hosts_path_are_reported_and_left_alone() {
+fn root_can_put_files_at_a_backup_hosts_path_only_without_run_which_leaves_them_alone() {
     let Some(hosts) = Hosts::new() else { return };
     let (_first, second) = hosts.pair(&[], IDLES);
-    hosts.write("b/mine", "mine");
-    hosts.await_warning("b.outlive have files");
+    fs::write(hosts.world.path("b/mine"), "mine").unwrap_err();
     second.end();
-    assert_eq!(hosts.host("b", IDLES).process.wait(), 1);
+    hosts.write("b/mine", "mine");
+    let mut refused = hosts.host("b", IDLES);
+    assert_eq!(refused.process.wait(), 1);
+    assert!(
+        refused.said().contains("b.outlive have files"),
+        "{}",
+        refused.said()
+    );
     assert_eq!(hosts.read("b/mine"), "mine");
 }
 
@@ -171,4 +177,23 @@ fn a_backup_host_finds_a_program_that_lies_in_the_directory() {
     eventually(|| hosts.status().starts_with("ok"));
     first.process.kill();
     assert_eq!(second.process.line(), "up");
+}
+
+#[test]
+fn reading_the_path_fails_on_a_backup_host_until_it_takes_over_or_ends() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&[], "touch orders; exec sleep 1000");
+    let list = |host: &str| {
+        fs::read_dir(hosts.world.path(host))
+            .map(Iterator::count)
+            .map_err(|it| it.raw_os_error())
+    };
+    let remote = Err(Some(nix::libc::EREMOTE));
+    assert_eq!(list("b"), remote);
+    hosts.switch_over();
+    first.await_event("standing_by", 1);
+    assert_eq!([list("a"), list("b")], [remote, Ok(1)]);
+    first.process.kill();
+    super::eventually(|| list("a") == Ok(0));
+    drop(second);
 }

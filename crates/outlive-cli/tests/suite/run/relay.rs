@@ -81,3 +81,11 @@ fn a_proxy_refuses_a_program_without_a_relay() {
     let proxy = ["proxy", &hosts.name, "--listen", "127.0.0.1:0"];
     hosts.world.fails(&proxy, 2, "with --listen and --port");
 }
+
+#[test]
+fn a_relay_that_would_hide_remote_clients_is_refused() {
+    let Some(hosts) = Hosts::new() else { return };
+    let mut refused = hosts.host_with("a", &["--listen", "192.0.2.21:7000", "--port", "7001"], IDLES);
+    assert_eq!(refused.process.wait(), 2);
+    assert!(refused.said().contains("--hide-clients"), "{}", refused.said());
+}

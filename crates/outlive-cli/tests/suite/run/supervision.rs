@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use outlive::{Context, OpenOptions, Session};
 use rustix::process::Signal;
@@ -113,42 +113,6 @@ fn a_hook_that_hangs_or_fails_leaves_somebody_serving() {
     assert!(!second.said().contains("running"), "{}", second.said());
     hosts.world.ok(&["stop", &hosts.name]);
     assert_eq!(first.said().matches("running").count(), 2, "{}", first.said());
-}
-
-#[test]
-fn the_manuals_hooks_move_an_address() {
-    let Some(hosts) = Hosts::new() else { return };
-    // Each host's hooks run in a network namespace that ends with this process.
-    let network = |host: &str| {
-        let script = "ip link add eth0 type veth peer name far && ip link set eth0 up && ip link set far up \
-            && command -v arping > /dev/null && echo ready || echo lacking; exec sleep 1000";
-        let mut command = Command::new("unshare");
-        command.args(["--net", "sh", "-c", script]).stdout(Stdio::piped());
-        let holder = Process::start(command);
-        hosts.write(&format!("{host}.net"), &holder.id().to_string());
-        (holder.line() == "ready").then_some(holder)
-    };
-    let (Some(a), Some(b)) = (network("a"), network("b")) else {
-        return eprintln!("SKIPPED: it takes ip, arping and veth links");
-    };
-    let hook = |option: &str| {
-        let mut lines = include_str!("../../../../../docs/reference/run.md").lines();
-        let line = lines.find(|line| line.starts_with(option)).unwrap();
-        let recipe = line.split('\'').nth(1).unwrap();
-        format!(r#"nsenter --net --target "$(cat "$OUT/$HOST.net")" sh -c '{recipe}'"#)
-    };
-    let has_address = |holder: &Process| {
-        let addresses = std::fs::read_to_string(format!("/proc/{}/net/fib_trie", holder.id()));
-        addresses.unwrap().contains("10.0.0.100")
-    };
-    let (takeover, release) = (hook("--on-takeover"), hook("--on-release"));
-    let (first, second) = hosts.pair(&["--on-takeover", &takeover, "--on-release", &release], IDLES);
-    assert!(has_address(&a) && !has_address(&b));
-    hosts.switch_over();
-    second.await_event("running", 1);
-    assert!(!has_address(&a) && has_address(&b));
-    let said = first.said() + &second.said();
-    assert!(!said.contains("failed"), "{said}");
 }
 
 #[test]
@@ -319,6 +283,7 @@ fn a_manager_and_an_address_that_come_later_are_waited_for() {
             "192.0.2.1:7000",
             "--port",
             "7001",
+            "--hide-clients",
         ],
         IDLES,
     );

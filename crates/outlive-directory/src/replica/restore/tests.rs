@@ -100,7 +100,7 @@ fn what_is_written_before_the_contents_are_restored_is_set_aside() {
     fs::write(join.path("b"), "of a person").unwrap();
     assert!(
         join.replica
-            .restore_files(table, join.fetch(&mut region))
+            .restore_files(table, join.fetch(&mut region), &|_| false)
             .is_err()
     );
     assert_eq!(join.site.aside("b").as_deref(), Some("of a person"));
@@ -116,7 +116,7 @@ fn a_restored_file_that_is_overwritten_before_the_end_is_not_taken_for_the_regio
     let join = Join::new();
     let (table, mut region) = join.names();
     join.replica
-        .restore_files(table, join.fetch(&mut region))
+        .restore_files(table, join.fetch(&mut region), &|_| false)
         .unwrap();
     fs::write(join.path("b"), "of equal size").unwrap();
     let file = File::options().write(true).open(join.path("b")).unwrap();
@@ -161,7 +161,7 @@ fn small_files_share_one_read() {
     let (table, mut region) = join.names();
     assert_eq!(
         join.replica
-            .restore_files(table, join.fetch(&mut region))
+            .restore_files(table, join.fetch(&mut region), &|_| false)
             .unwrap()
             .reads,
         1
@@ -173,7 +173,7 @@ fn clearing_sets_aside_what_another_process_has_added() {
     let join = Join::new();
     let (table, mut region) = join.names();
     join.replica
-        .restore_files(table, join.fetch(&mut region))
+        .restore_files(table, join.fetch(&mut region), &|_| false)
         .unwrap();
     fs::write(join.path("added"), "of a person").unwrap();
     join.replica.clear(join.replica.all_stamped()).unwrap();
@@ -190,7 +190,7 @@ fn an_order_to_stop_ends_a_restore_between_two_files_and_sets_nothing_aside() {
     instructions.stop();
     assert!(
         join.replica
-            .restore_files(table, join.fetch(&mut region))
+            .restore_files(table, join.fetch(&mut region), &|_| false)
             .is_err()
     );
     join.replica.abandon();
@@ -230,7 +230,7 @@ fn what_replaces_a_link_during_a_restore_is_set_aside() {
     let join = Join::new();
     let (table, mut region) = join.names();
     join.replica
-        .restore_files(table, join.fetch(&mut region))
+        .restore_files(table, join.fetch(&mut region), &|_| false)
         .unwrap();
     fs::write(join.path("temporary"), "of a person").unwrap();
     fs::rename(join.path("temporary"), join.path("link")).unwrap();
@@ -252,7 +252,7 @@ fn what_is_written_before_a_restore_fails_at_its_end_is_set_aside() {
     let folders = join.replica.restore_names(join.replica.all_stamped()).unwrap();
     let restored = join
         .replica
-        .restore_files(snapshot.table.into(), join.fetch(&mut region));
+        .restore_files(snapshot.table.into(), join.fetch(&mut region), &|_| false);
     fs::write(join.path("added"), "of a person").unwrap();
     fs::remove_dir_all(join.path("inner")).unwrap();
     assert!(join.replica.finish_restore(folders, restored.unwrap()).is_err());

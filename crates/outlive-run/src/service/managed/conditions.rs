@@ -2,10 +2,11 @@
 //! a backup host or at a boot.
 //!
 //! Each unit gets a drop-in with a condition. A container runs in a scope of systemd that is named
-//! after it, so a drop-in for that scope makes its start fail, whatever its restart policy.
+//! after it, so a drop-in for that scope makes its start fail, whatever its restart policy. A
+//! backup host has a [mount](crate::cover) at that path too, so it also creates a file in `/run`.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
@@ -56,16 +57,42 @@ pub(super) fn set(
     Ok(())
 }
 
+/// Makes the conditions fail, whatever is mounted.
+pub(super) fn hold_back(directory: &Path) -> io::Result<()> {
+    match are_possible() {
+        true => fs::write(sign_of_backup(directory), ""),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn release(directory: &Path) -> io::Result<()> {
+    match fs::remove_file(sign_of_backup(directory)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+fn sign_of_backup(directory: &Path) -> PathBuf {
+    format!("/run/{}.backup", name_for(directory)).into()
+}
+
+fn name_for(directory: &Path) -> String {
+    let digest = xxhash_rust::xxh3::xxh3_64(directory.as_os_str().as_encoded_bytes());
+    format!("outlive-{digest:016x}")
+}
+
 /// Returns the units whose drop-ins have changed.
 fn write(directory: &Path, units: &BTreeSet<String>, are_all: bool) -> io::Result<Vec<String>> {
-    let digest = xxhash_rust::xxh3::xxh3_64(directory.as_os_str().as_encoded_bytes());
-    let file = |unit: &str| Path::new(UNITS).join(format!("{unit}.d/outlive-{digest:016x}.conf"));
+    let file = |unit: &str| Path::new(UNITS).join(format!("{unit}.d/{}.conf", name_for(directory)));
     let names = fs::read_dir(UNITS)?
         .flatten()
         .filter_map(|it| it.file_name().into_string().ok());
     let others = names.filter_map(|name| name.strip_suffix(".d").map(str::to_owned));
     let stale = Vec::from_iter(others.filter(|it| are_all && !units.contains(it) && file(it).exists()));
-    let new = Vec::from_iter(units.iter().filter(|it| !file(it).exists()).cloned());
+    let is_current = |unit: &str| {
+        fs::read_to_string(file(unit)).is_ok_and(|has| text(unit, directory).is_ok_and(|it| it == has))
+    };
+    let new = Vec::from_iter(units.iter().filter(|it| !is_current(it)).cloned());
     for unit in &new {
         durable::create_folder(folder_of(&file(unit)), 0o755)?;
         durable::replace(
@@ -92,13 +119,17 @@ fn text(unit: &str, directory: &Path) -> io::Result<String> {
     let path = directory.to_str().filter(is_plain);
     let path =
         path.ok_or_else(|| io::Error::other("systemd cannot name the directory, so use a plainer path"))?;
-    Ok(format!(
-        "# Written by `outlive run`, and removed by its --put-back. Only the owner has this mount.\n[Unit]\n{}PathIsMountPoint={}\n",
+    let (check, sign) = (
         if is_of_container(unit) {
             "Assert"
         } else {
             "Condition"
         },
-        path.replace('%', "%%")
+        sign_of_backup(directory),
+    );
+    Ok(format!(
+        "# Written by `outlive run`, and removed by its --put-back. Only the owner meets both.\n[Unit]\n{check}PathIsMountPoint={}\n{check}PathExists=!{}\n",
+        path.replace('%', "%%"),
+        sign.display()
     ))
 }

@@ -251,6 +251,10 @@ impl Service for ManagedService {
         Idle::watch(self).map(Some)
     }
 
+    fn hold_back(&self) -> std::io::Result<()> {
+        conditions::hold_back(&self.settings.directory)
+    }
+
     fn installation(&self, _: &Path) -> Option<Installation> {
         self.view().state.unit.as_ref()?.installation()
     }
@@ -259,6 +263,8 @@ impl Service for ManagedService {
         self: Arc<Self>,
         start: Start<'_>,
     ) -> Result<Result<Box<dyn Running>, StartError>, SupervisorError> {
+        let released = conditions::release(&self.settings.directory);
+        released.map_err(ServiceError::io("the service cannot be allowed to start"))?;
         Ok(Ok(Box::new(Run::start(self, &start)?)))
     }
 

@@ -1,6 +1,5 @@
 //! What a standby host can know ahead about its takeover, so that `status` does not call it `ok`.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,9 +18,7 @@ use crate::relay::Relay;
 use crate::service::installed::recorded;
 use crate::service::managed::Idle;
 use crate::service::requirements;
-use crate::supervisor::hooks::Hooks;
 use crate::supervisor::host::Host;
-use crate::supervisor::network::floating::named_in;
 
 /// Checks in a row that a foreign server must pass. The first may meet a program of this machine
 /// that is just starting or ending.
@@ -118,7 +115,7 @@ impl Fitness {
     }
 
     /// Begins and ends the warnings. The directory has the owner's files, maybe the program's too.
-    pub(in crate::supervisor) fn scan(&mut self, host: &Host<'_>, hooks: &Hooks, owner: &str) {
+    pub(in crate::supervisor) fn scan(&mut self, host: &Host<'_>, owner: &str) {
         if self.scanned_at.is_some_and(|at| at.elapsed() < SCAN_EVERY) {
             return;
         }
@@ -159,11 +156,6 @@ impl Fitness {
         let crowded = host.relay.as_ref().and_then(Relay::crowding);
         host.warn(Topic::Unfit, missing.or(foreign).or(unreached).or(crowded));
         host.warn(Topic::Parts, host.service.warning());
-        let held = hooks.floating.held().filter(|_| !runs_here(&host.options.name));
-        let held = held.map(|ip| {
-            format!("this standby has the address {ip}, which belongs on the owner: run the command of --on-release here")
-        });
-        host.warn(Topic::HeldAddress, held);
     }
 }
 
@@ -179,16 +171,16 @@ fn missing_fuse() -> Option<String> {
 }
 
 /// Names an address for clients that this host lacks, unless it may come with a takeover: the
-/// `owner` advertises it, or the hook may add it.
+/// `owner` advertises it, it is the service's own, or the hook may add it.
 fn missing_address(host: &Host<'_>, owner: &str) -> Option<String> {
     let relay = host.relay.as_ref()?;
-    let ip = relay.address().ip();
-    let may_add = |hook: &OsStr| {
-        let added: Vec<_> = named_in(&hook.to_string_lossy()).map(|(_, ip)| ip).collect();
-        added.is_empty() || added.contains(&ip)
-    };
-    let may_come = owner.contains(&relay.address().to_string())
-        || host.options.on_takeover.as_deref().is_some_and(may_add);
+    let is_moved = host
+        .supervision
+        .addresses
+        .iter()
+        .any(|it| it.ip() == relay.address().ip());
+    let may_come =
+        is_moved || owner.contains(&relay.address().to_string()) || host.options.on_takeover.is_some();
     relay.absence().filter(|_| !may_come)
 }
 

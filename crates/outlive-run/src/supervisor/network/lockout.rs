@@ -14,7 +14,8 @@ use std::time::Duration;
 use outlive_directory::lock;
 use socket2::{Domain, Socket, Type};
 
-use crate::relay::{is_local, own_addresses};
+use crate::address::own_addresses;
+use crate::relay::is_local;
 use crate::supervisor::{Forwarding, SupervisorError};
 use crate::threads::spawn;
 

@@ -14,7 +14,7 @@ pub(crate) fn of(options: &RunOptions, supervision: &Supervision, directory: &Pa
     let mut access = ClientAccess::default();
     access.listen = options.forwarding.as_ref().map(|it| it.listen);
     access.program_port = options.forwarding.as_ref().map(|it| it.program_port);
-    access.moves_address = options.on_takeover.is_some();
+    access.moves_address = options.on_takeover.is_some() || !supervision.addresses.is_empty();
 
     let workdir = supervision.workdir.as_deref().unwrap_or(directory);
     let workdir = std::path::absolute(workdir).unwrap_or_else(|_| workdir.to_owned());

@@ -11,6 +11,7 @@ use outlive::Level;
 use outlive_directory::OwnerOptions;
 
 use super::{Check, Forwarding, Managed, Observer};
+use crate::address::Address;
 use crate::launch::Hostname;
 use crate::program::ProgramOptions;
 
@@ -43,8 +44,7 @@ pub struct RunOptions {
     pub stop_within: Duration,
     /// Forward clients to the host that runs the program.
     pub forwarding: Option<Forwarding>,
-    /// A command to run on this host whenever it has become the owner, before the program starts:
-    /// for an address that moves.
+    /// A command to run on this host whenever it has become the owner, before the program starts.
     pub on_takeover: Option<OsString>,
 }
 
@@ -63,6 +63,8 @@ pub struct Supervision {
     pub may_differ: Vec<String>,
     /// The service's next start on this host need not match what the last owner ran.
     pub accepts_changes: bool,
+    /// The IP addresses that move with the program. They make it a service.
+    pub addresses: Vec<Address>,
     /// The host's name as the program, its checks and entered commands see it.
     pub hostname: Hostname,
     /// Paths, as the program sees them, whose files need not survive this host.
@@ -97,6 +99,7 @@ impl Default for Supervision {
             managed: None,
             may_differ: Vec::new(),
             accepts_changes: false,
+            addresses: Vec::new(),
             hostname: Hostname::default(),
             not_kept: Vec::new(),
             trusts_syncs: false,

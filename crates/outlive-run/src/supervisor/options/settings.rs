@@ -2,8 +2,6 @@
 //! own in the directory's history, and a standby warns where it differs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
-use std::net::IpAddr;
 use std::path::Path;
 
 use outlive::Level;
@@ -12,8 +10,6 @@ use outlive_directory::{History, note_level};
 use super::access;
 use crate::launch::Hostname;
 use crate::program::user_id;
-use crate::relay::own_addresses;
-use crate::supervisor::network::floating;
 use crate::supervisor::{RunOptions, Supervision, SupervisorError};
 
 /// Values by the names of their options. Other releases compare them, so their words must stay.
@@ -48,7 +44,12 @@ pub(crate) fn of(
         Some(Level::Placed) => "placed",
         Some(Level::Persistent) | None => "the strongest",
     };
+    let addresses = BTreeSet::from_iter(supervision.addresses.iter().map(ToString::to_string));
+    let addresses = addresses
+        .into_iter()
+        .reduce(|first, next| format!("{first} {next}"));
     let settings = [
+        ("--address", addresses.unwrap_or_else(|| "none".to_owned())),
         ("--user", format!("id {}", user_id(&options.program)?)),
         ("--check", check.unwrap_or_else(|| "none".to_owned())),
         ("--level", level.to_owned()),
@@ -68,31 +69,7 @@ pub(crate) fn of(
     if options.level == Some(Level::Persistent) {
         note_level(&mut settings, Level::Persistent);
     }
-    if let Some(takeover) = &options.on_takeover {
-        let own: Vec<_> = own_addresses().collect();
-        let moved = |hook: &OsStr| addresses_in(hook, takeover, &own);
-        let release = supervision
-            .on_release
-            .as_deref()
-            .map_or_else(|| "none".to_owned(), moved);
-        settings.insert("--on-takeover".to_owned(), moved(takeover));
-        settings.insert("--on-release".to_owned(), release);
-    }
     Ok(settings)
-}
-
-/// The IP addresses that a hook moves. The rest of it may differ between hosts, as their interfaces
-/// and their `own` addresses do. After a crash a floating address is among those, but the hook for
-/// takeovers gives it a prefix length.
-fn addresses_in(hook: &OsStr, takeover: &OsStr, own: &[IpAddr]) -> String {
-    let (hook, takeover) = (hook.to_string_lossy(), takeover.to_string_lossy());
-    let moved = floating::named_in(&hook)
-        .filter(|(word, ip)| !own.contains(ip) || takeover.contains(&format!(" {word}/")));
-    let addresses: BTreeSet<_> = moved.map(|(word, _)| word).collect();
-    match addresses.is_empty() {
-        true => "no address".to_owned(),
-        false => Vec::from_iter(addresses).join(" "),
-    }
 }
 
 /// A warning that names what differs. An option that only one release records is not compared.
@@ -110,17 +87,6 @@ pub(crate) fn difference(ours: &Settings, owners: &Settings) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_hook_is_compared_by_the_addresses_that_it_moves() {
-        let own = ["192.0.2.1", "192.0.2.100"].map(|it| it.parse().unwrap());
-        let takeover = "ip address add 192.0.2.100/24 dev eth0; announce 192.0.2.1";
-        let moved = |hook: &str| addresses_in(hook.as_ref(), takeover.as_ref(), &own);
-        assert_eq!(moved(takeover), "192.0.2.100");
-        assert_eq!(moved("ip address flush to 192.0.2.100"), "192.0.2.100");
-        assert_eq!(moved("move --ip=2001:db8::7"), "2001:db8::7");
-        assert_eq!(moved("announce 192.0.2.1"), "no address");
-    }
 
     #[test]
     fn only_what_both_hosts_record_is_compared() {

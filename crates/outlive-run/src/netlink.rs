@@ -19,26 +19,34 @@ use rustix::net::{
 const DATAGRAM_BYTES: usize = 32 << 10;
 
 /// It belongs to the network namespace of the thread that opens it.
-pub(super) struct Netlink(OwnedFd);
+pub(crate) struct Netlink(OwnedFd);
 
 impl Netlink {
-    pub(super) fn open(protocol: Protocol) -> io::Result<Self> {
-        let (family, kind) = (AddressFamily::NETLINK, SocketType::RAW);
+    pub(crate) fn open(protocol: Protocol) -> io::Result<Self> {
+        Self::with(Some(protocol))
+    }
+
+    /// For interfaces, addresses and routes.
+    pub(crate) fn open_route() -> io::Result<Self> {
+        Self::with(None)
+    }
+
+    fn with(protocol: Option<Protocol>) -> io::Result<Self> {
         Ok(Self(socket_with(
-            family,
-            kind,
+            AddressFamily::NETLINK,
+            SocketType::RAW,
             SocketFlags::CLOEXEC,
-            Some(protocol),
+            protocol,
         )?))
     }
 
     /// Receives the notifications of this multicast group from now on.
-    pub(super) fn subscribe(&self, group: i32) -> io::Result<()> {
+    pub(crate) fn subscribe(&self, group: i32) -> io::Result<()> {
         Ok(bind(&self.0, &SocketAddrNetlink::new(0, 1 << (group - 1)))?)
     }
 
     /// Sends requests, each with its flags, in one datagram. Failures arrive as messages.
-    pub(super) fn send<M: NetlinkSerializable>(
+    pub(crate) fn send<M: NetlinkSerializable>(
         &self,
         requests: impl IntoIterator<Item = (M, u16)>,
     ) -> io::Result<()> {
@@ -57,7 +65,7 @@ impl Netlink {
     }
 
     /// Sends requests, and returns the first failure.
-    pub(super) fn call<M: NetlinkSerializable + NetlinkDeserializable>(
+    pub(crate) fn call<M: NetlinkSerializable + NetlinkDeserializable>(
         &self,
         requests: impl IntoIterator<Item = (M, u16)>,
     ) -> io::Result<()> {
@@ -66,7 +74,7 @@ impl Netlink {
     }
 
     /// Returns all objects that match the request.
-    pub(super) fn dump<M: NetlinkSerializable + NetlinkDeserializable>(
+    pub(crate) fn dump<M: NetlinkSerializable + NetlinkDeserializable>(
         &self,
         request: M,
     ) -> io::Result<Vec<M>> {
@@ -89,7 +97,7 @@ impl Netlink {
     }
 
     /// Receives one datagram, and returns the messages and failures in it.
-    pub(super) fn receive<M: NetlinkDeserializable>(
+    pub(crate) fn receive<M: NetlinkDeserializable>(
         &self,
         buffer: &mut Vec<u8>,
         flags: RecvFlags,
@@ -129,7 +137,7 @@ impl AsFd for Netlink {
 }
 
 /// The first bytes of an attribute for which the library has no type, if it is of this kind.
-pub(super) fn value_of<const N: usize>(attribute: &DefaultNla, kind: u16) -> Option<[u8; N]> {
+pub(crate) fn value_of<const N: usize>(attribute: &DefaultNla, kind: u16) -> Option<[u8; N]> {
     (attribute.kind() == kind).then(|| {
         let mut value = vec![0; attribute.value_len()];
         attribute.emit_value(&mut value);
