@@ -112,10 +112,13 @@ impl Admission {
         !self.is_empty && !matches!(&self.found, Found::Stated(state) if state.is_partial)
     }
 
-    /// `None` if all its files have to be read, or are set aside.
-    pub(crate) fn trust(&self) -> Option<Trust> {
+    /// `None` if all its files have to be read, or are set aside. The region has this history.
+    pub(crate) fn trust(&self, history: &History) -> Option<Trust> {
         let state = self.state().filter(|_| self.doubt.is_none())?;
-        Some(Trust::of(state, self.replaced_at.is_none()))
+        Some(Trust::of(
+            state,
+            self.replaced_at.is_none() && state.origin == history.origin(),
+        ))
     }
 
     /// How far the directory had come.
@@ -230,7 +233,7 @@ impl Admission {
             replica.judge_folders(state.until_us, files, may_open)?;
         }
         match self.state() {
-            Some(state) if state.origin.is_some_and(|origin| history.has_replaced(origin)) => {
+            Some(state) if state.origin.is_some_and(|origin| history.has_given_up(origin)) => {
                 replica.set_aside_since(0, None, "since another host's directory was adopted")
             }
             Some(state) if let Some(checked_us) = state.checked_us => replica.set_aside_since(

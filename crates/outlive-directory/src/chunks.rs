@@ -57,6 +57,15 @@ pub(crate) struct Table {
     pub(crate) files: HashMap<FileId, Arc<[Chunk]>>,
 }
 
+impl Table {
+    /// The place of a file's chunk, if that has this checksum.
+    pub(crate) fn place_of(&self, file: FileId, index: u64, sum: u64) -> Option<u32> {
+        let chunks = self.files.get(&file)?;
+        let found = chunks[chunks.binary_search_by_key(&index, |chunk| chunk.index).ok()?];
+        (found.sum == sum).then_some(found.place)
+    }
+}
+
 /// The places of a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Places {

@@ -21,6 +21,7 @@ use crate::options::Keeping;
 use crate::outcome::Outcome;
 use crate::patrol::{Finding, Patrol};
 use crate::replica::{Expendable, Replica, Surveyed, read_run};
+use crate::rewind::REWINDING;
 use crate::snapshot::Snapshot;
 use crate::surroundings::Surroundings;
 use crate::tree::Tree;
@@ -432,7 +433,9 @@ impl Follower {
         }
         let (region, trust) = (
             self.contents.get_mut(),
-            self.admission.as_ref().and_then(Admission::trust),
+            self.admission
+                .as_ref()
+                .and_then(|it| it.trust(&history_of(&outcome.tree))),
         );
         self.replica
             .survey(outcome, region, &self.restored, is_precious, trust)
@@ -523,7 +526,9 @@ impl Follower {
             self.check_undamaged()?;
             let mut before = history_of(&self.replica.tree());
             // An owner leaves a note only after its program has ended. So has this host's own.
-            if self.note().is_some() || before.last().is_some_and(|last| Some(last.owner) == self.own) {
+            if self.note().is_some_and(|it| it != REWINDING)
+                || before.last().is_some_and(|last| Some(last.owner) == self.own)
+            {
                 before.lease_ms = 0;
             }
             Ok(Base {
@@ -629,9 +634,9 @@ fn follow_history(history: &mut History, change: &Change<'_>) -> Result<(), RunE
     Ok(())
 }
 
-/// The next follower sets all files aside.
+/// The next follower compares all files, or sets them aside.
 fn replaced() -> RunError {
-    let what = "another host's directory has replaced what the region held".to_owned();
+    let what = "other files have replaced those that the region held".to_owned();
     RunError::Differs { what }
 }
 

@@ -24,6 +24,10 @@ pub struct History {
     /// The first owner, once it is no longer among those.
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<u64>,
+    /// The origins of the directories that this one has replaced after a stored backup had got all
+    /// their commits, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    backed_up: Vec<u64>,
     /// The id of the region into which the first owner saved its directory. A restore or a copy
     /// takes it along. Release 0.1.0 has none.
     pub(crate) first_region: String,
@@ -170,6 +174,29 @@ impl History {
     pub(crate) fn has_replaced(&self, owner: u64) -> bool {
         let is_complete = (1..OWNERS).contains(&self.owners.len());
         is_complete && self.owners.iter().all(|began| began.owner != owner)
+    }
+
+    /// The same, and the hosts may have the last copies of that directory.
+    pub(crate) fn has_given_up(&self, origin: u64) -> bool {
+        self.has_replaced(origin) && !self.backed_up.contains(&origin)
+    }
+
+    /// The history of earlier files that replace this one's, and that the same program is to use.
+    /// Their first owner begins at this time, after this sequence, in this generation.
+    pub(crate) fn rewound(mut self, now_us: u64, sequence: u64, generation: u64) -> Self {
+        self.backed_up.extend(self.origin());
+        self.backed_up
+            .drain(..self.backed_up.len().saturating_sub(OWNERS));
+        let first = self.begin(now_us, sequence);
+        Self {
+            owners: vec![first],
+            origin: None,
+            generation,
+            lease_ms: 0,
+            owed_ms: self.owed_ms.max(self.lease_ms),
+            lost_pages: None,
+            ..self
+        }
     }
 
     /// Whether this history goes on from `earlier`. Not if another directory has replaced that one.

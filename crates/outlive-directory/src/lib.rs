@@ -35,6 +35,7 @@ pub mod processes;
 mod recorder;
 mod replica;
 mod reserved;
+mod rewind;
 mod snapshot;
 mod stall;
 mod surroundings;
@@ -60,6 +61,7 @@ pub use new_region::region;
 pub use options::OwnerOptions;
 pub use owned::{Owned, OwnedStatus};
 pub use recorder::SavedSnapshot;
+pub use rewind::Rewind;
 pub use snapshot::{Compaction, Packer, Part as SnapshotPart, RAW_FORMAT, SnapshotParser};
 pub use unpacker::Unpacker;
 

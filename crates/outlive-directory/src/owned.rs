@@ -31,6 +31,7 @@ use crate::patrol::Finding;
 use crate::recorder::{Recorder, SavedSnapshot};
 use crate::replica::Writers;
 use crate::reserved::HISTORY;
+use crate::rewind::REWINDING;
 
 /// How long a dropped owner waits for its threads. One may wait for a manager indefinitely.
 const THREADS_END_WITHIN: Duration = Duration::from_secs(10);
@@ -162,8 +163,9 @@ impl Owned {
             follower.refuse_loss(&taken.unread)?;
         }
         follower.apply(taken.unread)?;
-        if follower.sequence() == 0 {
-            // The old owner has saved nothing yet.
+        // The old owner has saved nothing yet, or may have saved other files.
+        if follower.sequence() == 0 || follower.note() == Some(REWINDING) {
+            follower.leave();
             let dir = follower.dir().to_owned();
             drop(follower);
             return Self::begin_with(taken.primary, &dir, options, keeping);
@@ -572,7 +574,7 @@ fn announce(recorder: &Recorder, watched: &Watched) -> io::Result<()> {
         .mark(|state| (state.was_owner, state.origin) = (true, history.origin()))
 }
 
-fn history_change(history: &[u8]) -> Change<'_> {
+pub(crate) fn history_change(history: &[u8]) -> Change<'_> {
     Change::Attribute {
         file: FileId::ROOT,
         name: HISTORY,

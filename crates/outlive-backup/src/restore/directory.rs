@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use outlive::Primary;
-use outlive_directory::{Backlog, Compaction, SnapshotParser, has_changes};
+use outlive_directory::{Backlog, Compaction, Packer, SnapshotParser, has_changes};
 
 use super::Restore;
 use super::regions::append;
@@ -62,7 +62,7 @@ impl Restore {
     }
 
     /// `None` if the directory was cleared. The restored region must then keep what the clear hid.
-    fn compaction(
+    pub(super) fn compaction(
         &self,
         part: &(Part, Vec<Entry>),
         (image, places): Stored<'_>,
@@ -92,15 +92,38 @@ impl Restore {
         progress: Progress<'_>,
     ) -> Result<u64> {
         let saving = primary.begin_save()?;
-        let mut packer = scratch_file()
-            .and_then(|file| compaction.pack(saving, file))
-            .map_err(failed)?;
+        let packer = scratch_file().and_then(|file| compaction.pack(saving, file));
+        self.pack(
+            part,
+            (image, places),
+            packer.map_err(failed)?,
+            &|_| false,
+            progress,
+        )
+    }
+
+    /// Gives the packer all that it needs, and commits. It shares the stripes for which `is_held`
+    /// holds with its region, so those are not fetched. Returns the time of the last commit.
+    pub(super) fn pack(
+        &self,
+        part: &(Part, Vec<Entry>),
+        (image, places): Stored<'_>,
+        mut packer: Packer,
+        is_held: &dyn Fn(usize) -> bool,
+        progress: Progress<'_>,
+    ) -> Result<u64> {
         let mut needed = Vec::new();
         for stripe in 0..places.stripes() {
-            let chunks = places.chunks(stripe)?;
-            match chunks.iter().any(|chunk| packer.needs(chunk.file, chunk.index)) {
-                true => needed.push(stripe),
-                false => progress((chunks.len() * places.chunk_bytes) as u64),
+            let mut chunks = places.chunks(stripe)?;
+            let bytes = (chunks.len() * places.chunk_bytes) as u64;
+            chunks.retain(|chunk| packer.needs(chunk.file, chunk.index));
+            if chunks.is_empty() || is_held(stripe) {
+                packer
+                    .share(chunks.iter().map(|it| (it.file, it.index, it.sum)))
+                    .map_err(failed)?;
+                progress(bytes);
+            } else {
+                needed.push(stripe);
             }
         }
         for runs in self.chunks((image, places), needed.into_iter(), progress) {

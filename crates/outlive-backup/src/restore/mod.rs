@@ -3,6 +3,7 @@
 mod copy;
 mod directory;
 mod folder;
+mod in_place;
 mod order;
 mod regions;
 mod sizing;

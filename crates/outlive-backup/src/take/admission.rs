@@ -134,7 +134,9 @@ impl Plan<'_> {
             units.insert(0, unit.clone());
         }
         units.truncate(MOST_UNITS);
-        *keep_for_ms = self.keep_for.map(millis);
+        if !self.is_interim {
+            *keep_for_ms = self.keep_for.map(millis);
+        }
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use crate::store::heads::{self, Tip};
 use crate::{Error, Result};
 
 /// A writer that has not committed for this long is replaced by one that stands by.
-const SILENT: Duration = Duration::from_secs(45);
+pub(super) const SILENT: Duration = Duration::from_secs(45);
 /// How often a writer that keeps failing sweeps its folder.
 const MAKE_ROOM_EVERY: Duration = Duration::from_secs(60);
 /// Shortest and longest pause of a process that stands by or fails. In a bucket the pause is half

@@ -45,8 +45,9 @@ pub use self::report::{forget, forget_target};
 
 use self::ledger::Ledger;
 use self::report::Report;
+use crate::format::Head;
 use crate::format::commit::{Heads, SITE};
-use crate::store::no_threads;
+use crate::store::{heads, no_threads};
 use crate::{Error, Result, Store, now_ms};
 
 /// What is backed up, where, and how.
@@ -77,6 +78,8 @@ pub struct Plan<'a> {
     /// A single run ends the status's warning about commits that regions have lost. They stay in
     /// the backup.
     pub accepts_loss: bool,
+    /// The backup's own retention stays on record, although this run removes nothing.
+    is_interim: bool,
 }
 
 /// What a backup holds.
@@ -171,6 +174,7 @@ impl<'a> Plan<'a> {
             max_age: None,
             takes_over: false,
             accepts_loss: false,
+            is_interim: false,
         }
     }
 
@@ -189,6 +193,33 @@ impl<'a> Plan<'a> {
                 done => done,
             }
         })
+    }
+
+    /// Brings the backup up to date between its usual runs, unless another process is writing to it.
+    /// It removes nothing, and does without raw regions.
+    ///
+    /// # Errors
+    /// As for [`once`](Self::once).
+    pub fn once_unless_followed(self) -> Result<()> {
+        let is_recent = |head: &Head| now_ms().saturating_sub(head.known_ms()) < millis(following::SILENT);
+        if heads::tip(self.store)?
+            .is_some_and(|it| !it.commit.root.is_closed && it.commit.heads.iter().any(is_recent))
+        {
+            return Ok(());
+        }
+        let regions = if self.is_site() {
+            self.session.regions()?
+        } else {
+            Vec::new()
+        };
+        let names = Vec::from_iter(regions.into_iter().map(|it| it.name));
+        let plan = Plan {
+            keep_for: None,
+            skipped_raw: &names,
+            is_interim: true,
+            ..self
+        };
+        plan.once().map(drop)
     }
 
     /// Keeps the backup up to date until the store's order to stop. After its start it outlasts

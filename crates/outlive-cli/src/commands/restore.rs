@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use outlive_backup::{Catalog, Contents, Doubt, Error, Outcome, Restore, Restored, Target};
+use outlive::status::RegionView;
+use outlive_backup::{
+    Catalog, Contents, Describer, Doubt, Error, Outcome, Plan, Restore, Restored, Scope, Store, Target,
+};
 use serde_json::json;
 
 use super::backup::{chosen, with_ranks};
@@ -19,8 +22,8 @@ use crate::progress;
 
 /// Restore any moment of a stored backup: a region, a program's files, or a whole site
 ///
-/// The result is what a crash at that moment would have left. Everything is verified, nothing is
-/// replaced, and the result gets its name only when it is whole. Until then it is NAME+restoring or
+/// The result is what a crash at that moment would have left. Everything is verified. Without
+/// --in-place nothing is replaced, and the result gets its name only when it is whole. Until then it is NAME+restoring or
 /// FOLDER.outlive-restoring, which the same command removes when it is run again. A single region
 /// belongs to you. It gets the original's copies and minimum, unless you name others. Out of a
 /// site's backup, it also gets the original's rights. The timers and consumers of a restored pair
@@ -49,6 +52,10 @@ pub(crate) struct RestoreCommand {
     /// Write a program's files into this new or empty folder instead; needs no server
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["name", "copies", "min_copies"])]
     into: Option<PathBuf>,
+    /// Replace a program's files in its own region. The program is ended, and its hosts start it
+    /// again. The backup first gets the present files, so the same command leads back to them
+    #[arg(long, conflicts_with_all = ["all", "name", "into", "copies", "min_copies"])]
+    in_place: bool,
     #[command(flatten)]
     copies: Copies,
     #[command(flatten)]
@@ -63,6 +70,7 @@ impl RestoreCommand {
         let store = backup_store::open(&self.place, &self.key, invocation)?;
         let contents = Contents::read(&store)?;
         match (chosen(&contents, self.region.as_deref(), &store)?, self.all) {
+            (Some(catalog), false) if self.in_place => self.in_place(&store, &contents, &catalog, invocation),
             (Some(catalog), false) => self.region(&contents, &catalog, invocation),
             (None, true) => self.site(&contents, invocation),
             (Some(catalog), true) => Err(Failure::usage(format!(
@@ -114,6 +122,49 @@ impl RestoreCommand {
             invocation.output.note(&note);
         }
         Ok(())
+    }
+
+    fn in_place(
+        &self,
+        store: &Store,
+        contents: &Contents,
+        catalog: &Catalog,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        let (restore, session, name) = (
+            Restore::at(catalog, self.at_ms())?,
+            invocation.session()?,
+            catalog.name(),
+        );
+        let bar = progress::bytes("restoring", Some(restore.bytes()));
+        self.warn_of_doubts(catalog, |text| bar.suspend(|| invocation.output.warn(text)));
+        let describer = contents
+            .is_site()
+            .then(|| Describer::new(&session, store))
+            .transpose()?;
+        let describe = describer.map(|it| move |regions: &[RegionView]| it.site(regions));
+        let back_up = || {
+            let scope = describe
+                .as_ref()
+                .map_or(Scope::Region(name), |it| Scope::Site(it));
+            Plan::new(&session, scope, store, &|_, _| {}).once_unless_followed()
+        };
+        let done = restore.in_place(&session, &back_up, &|bytes| bar.inc(bytes));
+        bar.finish_and_clear();
+        let (restored, replaced_ms) = done?;
+        let value = json!({
+            "region": name,
+            "at_unix_ms": restored.at_ms,
+            "commit_unix_ms": Some(restored.commit_ms).filter(|commit_ms| *commit_ms > 0),
+            "replaced_unix_ms": replaced_ms,
+        });
+        invocation.output.result(&value, || {
+            format!(
+                "restored {name} in place as of {}; its hosts start the program again\nthe same command with --at {} leads back",
+                time(restored.at_ms),
+                time(replaced_ms)
+            )
+        })
     }
 
     fn site(&self, contents: &Contents, invocation: &Invocation) -> Result<(), Failure> {

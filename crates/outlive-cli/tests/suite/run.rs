@@ -11,6 +11,7 @@ mod gate;
 mod growth;
 mod host_faults;
 mod hostname;
+mod in_place;
 mod life;
 mod lockout;
 mod mistakes;

@@ -31,9 +31,9 @@ pub(super) struct Verdict {
 }
 
 impl Trust {
-    /// The marker's sequences count only if it `is_of_region`, and not of an earlier one.
-    pub(crate) fn of(state: &State, is_of_region: bool) -> Self {
-        let reached = state.reached.filter(|_| is_of_region && !state.is_partial);
+    /// The marker's sequences count only if the region `goes_on` from them.
+    pub(crate) fn of(state: &State, goes_on: bool) -> Self {
+        let reached = state.reached.filter(|_| goes_on && !state.is_partial);
         Self {
             reached: reached.map(|it| it.sequence),
             has_lost_power: state.has_lost_power(),

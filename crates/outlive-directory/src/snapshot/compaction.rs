@@ -89,7 +89,7 @@ impl Compaction {
         changes(update)?.try_for_each(|change| self.add_change(&change?).map_err(misfit))
     }
 
-    fn add_change(&mut self, change: &Change<'_>) -> Result<(), Refusal> {
+    pub(crate) fn add_change(&mut self, change: &Change<'_>) -> Result<(), Refusal> {
         if let Some((file, bytes, written)) = overwritten(change) {
             let (size, chunk_bytes) = (self.tree.node(file)?.size(), self.tree.chunk_bytes());
             let remains = self.files.entry(file).or_default();
@@ -113,6 +113,16 @@ impl Compaction {
             self.files.remove(&lost);
         }
         Ok(())
+    }
+
+    /// Whether a chunk of the snapshot is still needed, if only in part.
+    pub fn needs(&self, file: FileId, index: u64) -> bool {
+        self.files.get(&file).is_some_and(|it| it.stored.contains(&index))
+    }
+
+    /// Whether it stays as it is.
+    pub fn keeps(&self, file: FileId, index: u64) -> bool {
+        self.files.get(&file).is_some_and(|it| it.keeps(index))
     }
 
     /// The size of the smallest region that takes the directory.
@@ -152,7 +162,7 @@ impl Compaction {
         Packer::new(self, saving, scratch)
     }
 
-    fn footprint(&self) -> Footprint {
+    pub(crate) fn footprint(&self) -> Footprint {
         let runs = self.files.values().flat_map(Remains::runs);
         let mut needed = self.tree.footprint();
         needed.chunks = needed.chunks.max(runs.map(|run| run.end - run.start).sum());
@@ -161,6 +171,10 @@ impl Compaction {
 }
 
 impl Remains {
+    fn keeps(&self, index: u64) -> bool {
+        self.stored.contains(&index) && !self.updated.contains(&index)
+    }
+
     fn zero(&mut self, bytes: Range<u64>, chunk_bytes: u64) {
         let covered = bytes.start.div_ceil(chunk_bytes)..bytes.end / chunk_bytes;
         if !covered.is_empty() {
