@@ -172,11 +172,11 @@ class Host:
         self.costs[name] = Cost(time.monotonic() - began, service.megabytes() if service else 0)
 
     def spawn(
-        self, command: str, output: int, errors: int | None = None
+        self, command: str, output: int, errors: int | None = None, wrapper: Iterable[str] = ()
     ) -> subprocess.Popen[bytes]:
-        """Start a command in the folder."""
+        """Start a command in the folder, through another one if there is a wrapper."""
         return subprocess.Popen(  # noqa: S603 - the user names the program
-            [self.outlive, *command.split()],
+            [*wrapper, self.outlive, *command.split()],
             cwd=self.folder,
             env=self.environment,
             stdin=subprocess.DEVNULL,

@@ -10,7 +10,7 @@ import os
 import random
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -31,11 +31,13 @@ BYTES_A_SECOND = 20_000_000
 class Member:
     """A host that keeps or follows the directory."""
 
-    def __init__(self, host: Host, name: str) -> None:
-        """Start it, with a folder of this name."""
+    def __init__(
+        self, host: Host, name: str, rest: str = "-- sleep infinity", wrapper: Iterable[str] = ()
+    ) -> None:
+        """Start it, with a folder of this name and the rest of its command."""
         self.directory = host.folder / name
-        command = f"--json run --name shop --dir {name} -- sleep infinity"
-        self.process = host.spawn(command, subprocess.DEVNULL, subprocess.PIPE)
+        command = f"--json run --name shop --dir {name} {rest}"
+        self.process = host.spawn(command, subprocess.DEVNULL, subprocess.PIPE, wrapper)
         host.cleanup.callback(self.process.communicate)
         host.cleanup.callback(self.process.terminate)
 
