@@ -1,7 +1,9 @@
 //! The standby's side: a directory that follows a region.
 
+mod updates;
+
 use std::cell::RefCell;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,10 +12,11 @@ use outlive::status::{Place, RegionId};
 use outlive::writing::RawRegion;
 use outlive::{Backup, Error, Set, SetKind};
 
-use crate::admission::{Admission, ends_with_loss, history_after, history_in, history_of, history_with};
-use crate::change::{Change, FileId, changes, note_in};
+use self::updates::{follow_history, replaced};
+use crate::admission::{Admission, ends_with_loss, history_after, history_of, history_with};
+use crate::change::{changes, note_in};
 use crate::chunks::{Chunk, Places, Table};
-use crate::error::{RunError, broken, naming};
+use crate::error::{RunError, broken};
 use crate::filler::Filler;
 use crate::history::{History, Point};
 use crate::instructions::Instructions;
@@ -214,17 +217,11 @@ impl Follower {
             self.patrol
                 .look(&self.replica)
                 .map_err(|error| RunError::at(self.replica.dir(), error))?;
-            let (began, source) = (Instant::now(), |run: &[Chunk], bytes: &mut [u8]| {
-                self.fetch(run, bytes)
-            });
+            let (began, source) = (Instant::now(), source(&self.contents));
             // After an error, the next look tries again, unless it was damage.
             while began.elapsed() < VERIFIES_FOR && self.replica.verify_some(&source).unwrap_or(false) {}
         }
         self.check_undamaged()
-    }
-
-    fn fetch(&self, run: &[Chunk], bytes: &mut [u8]) -> Result<bool, Error> {
-        read_run(&mut self.contents.borrow_mut(), run, bytes)
     }
 
     fn check_undamaged(&self) -> Result<(), RunError> {
@@ -330,7 +327,7 @@ impl Follower {
             }
             self.note = note_in(&set.bytes).map(|note| (note.to_vec(), set.generation));
             if !set.bytes.is_empty() && self.note.is_none() {
-                self.apply_set(set)
+                updates::apply(&self.replica, &mut self.history, set, &source(&self.contents))
                     .inspect_err(|_| self.replica.abandon_in_change())?;
             }
             self.sequence = set.sequence;
@@ -572,72 +569,10 @@ impl Follower {
         self.replica.set_open_files_aside()?;
         Ok(expendable)
     }
-
-    fn apply_set(&mut self, set: &Set) -> Result<(), RunError> {
-        for change in changes(&set.bytes).map_err(|reason| broken(set, reason))? {
-            let change = change.map_err(|reason| broken(set, reason))?;
-            follow_history(&mut self.history, &change)?;
-            self.apply_change(&change)
-                .map_err(|source| match source.downcast::<Error>() {
-                    Ok(error) => RunError::Differs {
-                        what: format!(
-                            "a part of {} could not be fetched: {error}",
-                            self.path_of(&change).display()
-                        ),
-                    },
-                    Err(source) => RunError::Change {
-                        dir: self.replica.dir().to_owned(),
-                        sequence: set.sequence,
-                        source: naming(&self.path_of(&change), source),
-                    },
-                })?;
-        }
-        Ok(())
-    }
-
-    /// The path below the directory of the file that a change is about.
-    fn path_of(&self, change: &Change<'_>) -> PathBuf {
-        match *change {
-            Change::Create { at, .. }
-            | Change::Link { at, .. }
-            | Change::Remove { at, .. }
-            | Change::Rename { from: at, .. } => self.replica.inside(at.folder, at.name),
-            _ => self.replica.inside(change.file().unwrap_or(FileId::ROOT), b""),
-        }
-    }
-
-    fn apply_change(&self, change: &Change<'_>) -> std::io::Result<()> {
-        let lost = self.replica.exclusively(change, || {
-            self.replica.admit(change)?;
-            let edges = self
-                .replica
-                .read_edges(change, &|run, bytes| self.fetch(run, bytes))?;
-            self.replica.follow(change)?;
-            let lost = self.replica.note(change)?;
-            self.replica.note_edges(edges, change);
-            std::io::Result::Ok(lost)
-        })?;
-        if let Some(file) = lost {
-            self.replica.forget(file);
-        }
-        Ok(())
-    }
 }
 
-fn follow_history(history: &mut History, change: &Change<'_>) -> Result<(), RunError> {
-    if let Some(next) = history_in(change) {
-        if !next.follows(history) {
-            return Err(replaced());
-        }
-        *history = next;
-    }
-    Ok(())
-}
-
-/// The next follower compares all files, or sets them aside.
-fn replaced() -> RunError {
-    let what = "other files have replaced those that the region held".to_owned();
-    RunError::Differs { what }
+fn source(contents: &RefCell<RawRegion>) -> impl Fn(&[Chunk], &mut [u8]) -> Result<bool, Error> {
+    |run, bytes| read_run(&mut contents.borrow_mut(), run, bytes)
 }
 
 fn end_of(sets: &[Set]) -> u64 {

@@ -6,10 +6,11 @@ mod others;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use super::*;
-use crate::change::{Entry, Time};
+use crate::change::{Change, Entry, FileId, Time};
 use crate::chunks::sum;
 use crate::history::OWNERS;
 use crate::marker::{self, Found, State};

@@ -80,6 +80,10 @@ fn own_changes(follower: &Follower) -> [Change<'static>; 5] {
     ]
 }
 
+fn make(follower: &Follower, change: &Change<'_>) -> std::io::Result<()> {
+    updates::make(&follower.replica, change, &source(&follower.contents))
+}
+
 #[test]
 fn a_killed_host_sets_aside_the_unswept_writes_of_others_and_none_of_its_own() {
     // An owner settles its files only now and then.
@@ -91,7 +95,7 @@ fn a_killed_host_sets_aside_the_unswept_writes_of_others_and_none_of_its_own() {
         }
         site.tick();
         for change in own_changes(&follower) {
-            follower.apply_change(&change).unwrap();
+            make(&follower, &change).unwrap();
         }
         if is_settled {
             follower.settle().unwrap();
@@ -118,11 +122,11 @@ fn a_file_that_this_host_has_deleted_vouches_for_no_other() {
     let follower = join(&site, site.sets());
     let [.., create, _] = own_changes(&follower);
     let stamps = || marker::stamps(follower.replica.root()).unwrap();
-    follower.apply_change(&create).unwrap();
+    make(&follower, &create).unwrap();
     let inode = site.folder("dir").join("created").metadata().unwrap().ino();
     assert!(stamps().iter().any(|it| it.inode == inode));
     let (at, time) = (entry("created"), Time::now());
-    follower.apply_change(&Change::Remove { at, time }).unwrap();
+    make(&follower, &Change::Remove { at, time }).unwrap();
     assert!(stamps().iter().all(|it| it.inode != inode));
 }
 
@@ -207,12 +211,15 @@ fn a_folder_that_was_swapped_in_just_before_a_kill_is_set_aside() {
 #[test]
 fn a_killed_host_keeps_the_old_files_of_a_folder_that_it_has_renamed() {
     let (site, _owned, follower) = follow_inner_folder();
-    let renamed = follower.apply_change(&Change::Rename {
-        from: entry("inner"),
-        to: entry("renamed"),
-        exchange: false,
-        time: Time::now(),
-    });
+    let renamed = make(
+        &follower,
+        &Change::Rename {
+            from: entry("inner"),
+            to: entry("renamed"),
+            exchange: false,
+            time: Time::now(),
+        },
+    );
     let ahead = renamed.and_then(|()| follower.replica.mark(|state| state.until_us += 60_000_000));
     ahead.unwrap();
     drop(follower);
