@@ -87,6 +87,9 @@ pub use recorder::Recorder;
 pub use reserved::{RELEASE, RESERVE, interim_name, is_interim, range_value};
 pub use tree::{BLOCK_BYTES, Content, Name, Node, Refusal, Tree};
 
+/// Looking at so many files takes some tens of milliseconds.
+const FILES_AT_A_GLANCE: u64 = 2000;
+
 /// A [region](region()) that has room for the directory `dir`, and for it to grow.
 ///
 /// # Errors
@@ -99,8 +102,18 @@ pub fn region_for(dir: &Path) -> Result<RegionSpec, RunError> {
 /// The usual new region for this directory, and one for a unit that lacks that room. Neither has
 /// more than `most` bytes.
 pub fn regions_for(dir: &Path, most: u64) -> Result<[RegionSpec; 2], RunError> {
+    regions_for_first(u64::MAX, dir, most)
+}
+
+/// The same by a look at only some files, for a region that grows when it is filled. An empty host
+/// that is started during a longer look would create the region, and serve.
+pub fn regions_at_a_glance(dir: &Path, most: u64) -> Result<[RegionSpec; 2], RunError> {
+    regions_for_first(FILES_AT_A_GLANCE, dir, most)
+}
+
+fn regions_for_first(files: u64, dir: &Path, most: u64) -> Result<[RegionSpec; 2], RunError> {
     let replica = Replica::open(&local_copy::files_of(dir), LEAST_CHUNK_BYTES)?;
-    replica.scan()?;
+    replica.scan_first(files)?;
     let directory = replica.tree().footprint();
     Ok(new_region::sizes_for(directory).map(|size| new_region::region_with(size.min(most), directory)))
 }

@@ -1,14 +1,15 @@
 //! The server: one member of a pair, listening for Redis clients.
 
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use outlive::Session;
-use outlive::status::ClientAccess;
+use outlive::status::{ClientAccess, SecretMark};
 use outlive_pair::{Member, PairConfig, Role, RoleView, StartError};
+use ring::digest::{SHA256, digest};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -96,8 +97,8 @@ pub struct KvOptions {
     pub max_clients: usize,
     /// Allows addresses other than loopback without both a password and TLS.
     pub insecure: bool,
-    /// The caller moves an address with the primary. The status then compares that between members.
-    pub moves_address: bool,
+    /// The addresses that the caller moves with the primary. The status compares them between members.
+    pub moving_addresses: Vec<IpAddr>,
     /// The password that clients must give with `AUTH`.
     pub password: Option<Password>,
     /// Encrypts all connections, also those to the sentinel's address.
@@ -113,7 +114,7 @@ impl KvOptions {
             pair,
             max_clients: 10_000,
             insecure: false,
-            moves_address: false,
+            moving_addresses: Vec::new(),
             password: None,
             tls: None,
         }
@@ -146,7 +147,11 @@ impl KvOptions {
     fn client_access(&self, address: SocketAddr, sentinel: Option<SocketAddr>) -> ClientAccess {
         let mut access = ClientAccess::default();
         access.listen = Some(address);
-        access.moves_address = self.moves_address;
+        access.moves_address = !self.moving_addresses.is_empty();
+        access.arguments = access.moves_address.then(|| {
+            let found_at = format!("{:?} {}", self.moving_addresses, address.port());
+            SecretMark::from(digest(&SHA256, found_at.as_bytes()).as_ref().to_vec())
+        });
         access.has_sentinel = sentinel.is_some();
         access.sentinel = sentinel.map(|it| sentinel::advertised(it, address, &self.pair.advertise));
         access.max_clients = self.max_clients as u64;

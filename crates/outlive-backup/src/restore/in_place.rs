@@ -33,7 +33,13 @@ impl Restore {
         progress: Progress<'_>,
     ) -> Result<(Restored, u64)> {
         self.replace_files(session, back_up, progress)
-            .map_err(|error| self.explain(error))
+            .map_err(|error| match error {
+                Error::Region(outlive::Error::Fenced { .. }) => Error::Refused(format!(
+                    "a host has taken {} over before the restore was confirmed, as it does if this command stalls: run it again",
+                    self.name
+                )),
+                error => self.explain(error),
+            })
     }
 
     fn replace_files(

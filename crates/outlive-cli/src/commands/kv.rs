@@ -139,7 +139,7 @@ impl Kv {
                 unheard.ip()
             )));
         }
-        options.moves_address = !addresses.is_empty();
+        options.moving_addresses = addresses.iter().map(|it| it.ip()).collect();
         options.check().map_err(failure)?;
         let advertised = self.advertise.clone().unwrap_or_else(|| self.listen.to_string());
         let kubernetes = self.service.service(Some(&advertised))?;

@@ -52,8 +52,9 @@ pub(crate) struct RestoreCommand {
     /// Write a program's files into this new or empty folder instead; needs no server
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["name", "copies", "min_copies"])]
     into: Option<PathBuf>,
-    /// Replace a program's files in its own region. The program is ended, and its hosts start it
-    /// again. The backup first gets the present files, so the same command leads back to them
+    /// Replace a program's files in its own region with those of --at. The program is ended, and
+    /// its hosts start it again. The backup first gets the present files, so the same command leads
+    /// back to them
     #[arg(long, conflicts_with_all = ["all", "name", "into", "copies", "min_copies"])]
     in_place: bool,
     #[command(flatten)]
@@ -79,8 +80,9 @@ impl RestoreCommand {
                 catalog.name()
             ))),
             (None, false) => Err(Failure::usage(format!(
-                "{} has a whole site: add --all, or the name of a region from `outlive backup ls`",
-                store.name()
+                "{} has a whole site: add {}the name of a region from `outlive backup ls`",
+                store.name(),
+                if self.in_place { "" } else { "--all, or " }
             ))),
         }
     }
@@ -131,6 +133,12 @@ impl RestoreCommand {
         catalog: &Catalog,
         invocation: &Invocation,
     ) -> Result<(), Failure> {
+        if self.at.is_none() {
+            return Err(Failure::usage(format!(
+                "--in-place needs --at, since the newest time, {}, may have the very files that you want to replace: `outlive backup ls` lists the others",
+                time(catalog.until_ms())
+            )));
+        }
         let (restore, session, name) = (
             Restore::at(catalog, self.at_ms())?,
             invocation.session()?,

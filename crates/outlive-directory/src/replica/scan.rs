@@ -29,17 +29,25 @@ type Linked = HashMap<u64, FileId>;
 impl Replica {
     /// Gives every file in the directory a number.
     pub(crate) fn scan(&self) -> Result<(), RunError> {
+        self.scan_first(u64::MAX)
+    }
+
+    /// The same for at most so many files.
+    pub(crate) fn scan_first(&self, files: u64) -> Result<(), RunError> {
         let root = fstat(self.root()).map_err(|error| RunError::at(self.dir(), error.into()))?;
         let mut linked = Linked::new();
         let mut times = vec![times(FileId::ROOT, &root)];
         let mut folders = vec![FileId::ROOT];
         self.find_attributes(FileId::ROOT)
             .map_err(|error| self.failed(FileId::ROOT, b"", error))?;
-        while let Some(folder) = folders.pop() {
+        'all: while let Some(folder) = folders.pop() {
             let handle = self
                 .handle(folder)
                 .map_err(|error| self.failed(folder, b"", error))?;
             for name in names_in(&handle).map_err(|error| self.failed(folder, b"", error))? {
+                if times.len() as u64 >= files {
+                    break 'all;
+                }
                 if folder == FileId::ROOT && is_reserved_name(&name) {
                     continue;
                 }

@@ -20,15 +20,12 @@ impl Interface {
     /// The one that has another address in the same network.
     pub(super) fn of(ip: IpAddr) -> Result<Self, AddressError> {
         let all = Vec::from_iter(getifaddrs().map_err(|errno| AddressError::Refused(ip, errno.into()))?);
-        let is_neighbour = |it: &&InterfaceAddress| {
-            let network = it
-                .address
-                .as_ref()
-                .and_then(ip_in)
-                .zip(it.netmask.as_ref().and_then(ip_in));
-            it.flags
-                .contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING)
-                && network.is_some_and(|(own, mask)| own != ip && shares_network(own, ip, mask))
+        let mask_beside = |it: &InterfaceAddress| {
+            let (own, mask) = (ip_in(&it.address?)?, ip_in(&it.netmask?)?);
+            let is_up = it
+                .flags
+                .contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING);
+            (is_up && own != ip && shares_network(own, ip, mask)).then_some(mask)
         };
         let link_of = |neighbour: &InterfaceAddress| {
             // An address may have a label such as `eth0:1`.
@@ -38,10 +35,11 @@ impl Interface {
             let hardware = link.addr().filter(|_| link.hatype() == ARPHRD_ETHER)?;
             Some(Self { link, hardware })
         };
-        all.iter()
-            .filter(is_neighbour)
-            .find_map(link_of)
-            .ok_or(AddressError::NoInterface(ip))
+        match all.iter().find_map(|it| Some((mask_beside(it)?, link_of(it)?))) {
+            Some((mask, _)) if is_reserved(ip, mask) => Err(AddressError::Reserved(ip)),
+            Some((_, interface)) => Ok(interface),
+            None => Err(AddressError::NoInterface(ip)),
+        }
     }
 
     pub(super) fn index(&self) -> u32 {
@@ -59,6 +57,11 @@ pub(crate) fn own_addresses() -> impl Iterator<Item = IpAddr> {
 fn ip_in(address: &SockaddrStorage) -> Option<IpAddr> {
     let v4 = address.as_sockaddr_in().map(|v4| v4.ip().into());
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
+}
+
+/// Whether it is the address of an IPv4 network itself, or that for its broadcasts.
+fn is_reserved(ip: IpAddr, mask: IpAddr) -> bool {
+    matches!((ip, mask), (IpAddr::V4(ip), IpAddr::V4(mask)) if ip == ip & mask || ip == ip | !mask)
 }
 
 fn shares_network(own: IpAddr, other: IpAddr, mask: IpAddr) -> bool {

@@ -94,6 +94,11 @@ pub enum AddressError {
         "no Ethernet interface of this host is up in the network of {0}: connect it there, or correct --address"
     )]
     NoInterface(IpAddr),
+    /// It stands for its whole network.
+    #[error(
+        "{0} is the first or the last address of its network, which no host may have: choose another one for --address"
+    )]
+    Reserved(IpAddr),
     /// Something else has given this host the address.
     #[error(
         "this host has the address {0} although `outlive` has not added it: remove it, or choose an unused one for --address"
@@ -163,9 +168,9 @@ impl Holder {
         if !capabilities(None).is_ok_and(|sets| sets.effective.contains(needed)) {
             return Err(AddressError::Forbidden);
         }
-        addresses
-            .iter()
-            .try_for_each(|it| Interface::of(it.ip).map(drop))?;
+        // The address of a killed predecessor may still be here, but never as the only one.
+        let check = |ip| Interface::of(ip).or_else(|_| unoccupied(ip));
+        addresses.iter().try_for_each(|it| check(it.ip).map(drop))?;
         let state = Arc::new(Mutex::new(State {
             addresses: addresses.iter().map(|it| (*it, None)).collect(),
             claim: None,
@@ -289,8 +294,12 @@ impl State {
 }
 
 /// Adds an address that is vacant, or renews it. The kernel drops it with its link, so a renewal
-/// may add it too.
+/// may add it too. Once it has expired, another host may have it.
 fn keep(address: Address, held: &mut Option<Held>, claim: &Claim) -> Result<(), AddressError> {
+    if let Some(expired) = held.take_if(|it| it.expires_at <= Instant::now()) {
+        // This fails unless the kernel is late.
+        drop(request::remove(address, &expired.interface));
+    }
     let interface = match held {
         Some(_) => Interface::of(address.ip)?,
         None => vacancy(address.ip)?,

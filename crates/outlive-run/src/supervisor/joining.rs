@@ -6,7 +6,7 @@ use outlive::status::{RegionId, RegionView};
 use outlive::{Error, OpenOptions, Primary, RegionSpec};
 use outlive_directory::{
     Chooser, Filler, Owned, RunError, clock, lacks_mirror, last_surroundings, note_loss, pause_count,
-    regions_for, was_owner,
+    regions_at_a_glance, was_owner,
 };
 
 use super::host::Host;
@@ -93,7 +93,7 @@ impl<'a> Joining<'a> {
         if let Some(size) = host.options.size {
             return Ok(create(outlive_directory::region(size.min(most)))?);
         }
-        let [usual, small] = regions_for(&files, most)?;
+        let [usual, small] = regions_at_a_glance(&files, most)?;
         let is_smaller = small.size < usual.size;
         match create(usual) {
             Err(Error::NoSpace { .. }) if is_smaller => Ok(create(small)?),

@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use outlive::status::{ClientAccess, MemberState, MemberView, PairView};
+use outlive::status::{ClientAccess, MemberKind, MemberState, MemberView, PairView};
 
 use super::managers::{host_in, is_trial};
 use super::{Kind, Problem, views};
@@ -71,6 +71,9 @@ fn other_setting(backup: &MemberView, primary: &MemberView) -> Option<&'static s
             "has no --address or --on-takeover, unlike the primary"
         }
         _ if ports.is_some_and(|(own, needed)| own != needed) => "has another --port than the primary",
+        _ if own.arguments != needed.arguments && backup.kind == Some(MemberKind::KeyValue) => {
+            "has another --address than the primary, or another port at it"
+        }
         _ if own.arguments != needed.arguments => {
             "has other arguments or another --workdir than the primary, beyond its own directory, name and IP address (what has to differ belongs in a configuration file or the environment)"
         }

@@ -192,7 +192,8 @@ fn an_address_that_a_machine_has_is_refused_and_left_alone() {
         for (address, cause) in [
             ("10.77.0.9/24", "02:00:00:00:00:09 answers for 10.77.0.9"),
             ("fd77::9/64", "02:00:00:00:00:09 answers for fd77::9"),
-            ("10.77.0.1/24", "10.77.0.1"),
+            ("10.77.0.1/24", "this host has the address 10.77.0.1"),
+            ("10.77.0.255/24", "the last address of its network"),
             ("10.78.0.100/24", "no Ethernet interface"),
         ] {
             let mut refused = network.run("a", &["--address", address]);
@@ -223,34 +224,78 @@ fn the_status_is_not_ok_while_a_backup_host_could_not_take_the_address() {
     });
 }
 
+impl Network {
+    fn member(&self, host: &str, port: u16, address: &str) -> Host {
+        let (number, memory) = (
+            1 + u8::from(host == "b"),
+            self.hosts.world.path(&format!("{host}.json")),
+        );
+        let line = format!(
+            "kv --json --pair cache --size 16MiB --insecure --listen 0.0.0.0:{port} --address {address} \
+            --advertise 10.77.0.{number}:{port} --remember"
+        );
+        let mut command = self.hosts.world.command(line.split(' '));
+        self.start(host, command.arg(memory))
+    }
+
+    fn members(&self) -> (Host, Host) {
+        let first = self.member("a", 7000, ADDRESSES[1]);
+        await_reply("SET key value\r\n", "+OK");
+        let second = self.member("b", 7000, ADDRESSES[1]);
+        second.process.await_role("backup");
+        (first, second)
+    }
+}
+
+fn await_reply(request: &str, reply: &str) {
+    eventually(|| {
+        connect(V4)
+            .and_then(|it| ask(&it, request))
+            .is_ok_and(|it| it == reply)
+    });
+}
+
 #[test]
 fn the_address_of_a_key_value_pair_follows_its_primary() {
     on_a_switch(|network| {
-        let member = |host, number| {
-            let (own, memory) = (
-                format!("10.77.0.{number}:7000"),
-                network.hosts.world.path(&format!("{host}.json")),
-            );
-            let line = "kv --json --pair cache --size 16MiB --insecure --listen 0.0.0.0:7000 --address 10.77.0.100/24";
-            let mut command = network.hosts.world.command(line.split(' '));
-            command.args(["--advertise", &own, "--remember"]).arg(memory);
-            network.start(host, &command)
-        };
-        let answers = |request, reply| {
-            eventually(|| {
-                connect(V4)
-                    .and_then(|it| ask(&it, request))
-                    .is_ok_and(|it| it == reply)
-            })
-        };
-        let first = member("a", 1);
-        answers("SET key value\r\n", "+OK");
-        let second = member("b", 2);
-        second.process.await_role("backup");
+        let _members = network.members();
         assert!(shell("ip link set port1 nomaster"));
         eventually(|| network.has_address("b"));
         assert!(!network.has_address("a"));
-        answers("STRLEN key\r\n", ":5");
-        drop(first);
+        await_reply("STRLEN key\r\n", ":5");
+    });
+}
+
+#[test]
+fn a_replaced_primary_whose_link_returns_does_not_take_the_address_again() {
+    on_a_switch(|network| {
+        let (first, _second) = network.members();
+        network.on("a", "ip link set eth0 down");
+        eventually(|| network.has_address("b") && !network.has_address("a"));
+        let mut monitor = network.enter("a");
+        monitor
+            .args(["ip", "-4", "-oneline", "monitor", "address"])
+            .stdout(Stdio::piped());
+        let monitor = Process::start(monitor);
+        network.on("a", "ip link set eth0 up");
+        first.process.await_role("backup");
+        network.on("a", "ip address add 192.0.2.1/32 dev lo");
+        let change = monitor.line();
+        assert!(change.contains("192.0.2.1"), "{change}");
+    });
+}
+
+#[test]
+fn the_status_is_not_ok_while_clients_would_not_find_a_backup_at_the_address() {
+    on_a_switch(|network| {
+        let _first = network.member("a", 7000, ADDRESSES[1]);
+        await_reply("SET key value\r\n", "+OK");
+        let status = || network.hosts.world.run(&["status"]).text();
+        for (port, address) in [(7001, ADDRESSES[1]), (7000, "10.77.0.101/24")] {
+            let second = network.member("b", port, address);
+            eventually(|| status().contains("has another --address than the primary"));
+            second.end();
+            eventually(|| !status().contains("has another --address"));
+        }
     });
 }

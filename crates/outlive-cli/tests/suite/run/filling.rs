@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{Host, Hosts, eventually};
+use super::{Host, Hosts, IDLES, eventually};
 
 const OPTIONS: [&str; 4] = ["--size", "96MiB", "--suspect-after", "9s"];
 const APPENDS: &str = r#"echo $HOST >> log; sync log; echo $(cat log); exec sleep 1000"#;
@@ -47,6 +47,23 @@ fn the_program_runs_while_the_region_is_filled_and_no_other_host_takes_over() {
     first.process.kill();
     assert_eq!(second.process.line(), "a a b");
     assert!(fs::read(hosts.world.path("b.outlive/large")).unwrap() == vec![7; 40 << 20]);
+}
+
+#[test]
+fn a_host_with_many_files_has_the_region_before_it_has_looked_at_them_all() {
+    let Some(hosts) = Hosts::new() else { return };
+    // Only a look at all files finds the one that no region can keep.
+    fs::create_dir_all(hosts.world.path("a/below")).unwrap();
+    (0..2500).for_each(|number| hosts.write(&format!("a/{number}"), ""));
+    let device = hosts.world.path("a/below/null");
+    if !super::shell(&format!("mknod {} c 1 3", device.display())) {
+        return eprintln!("SKIPPED: it needs the right to create a device node");
+    }
+    assert_eq!(hosts.host("a", IDLES).process.wait(), 1);
+    let mut empty = hosts.host("b", IDLES);
+    assert_eq!(empty.process.wait(), 1, "{}", empty.said());
+    fs::remove_file(device).unwrap();
+    hosts.host("a", IDLES).await_event("running", 1);
 }
 
 #[test]

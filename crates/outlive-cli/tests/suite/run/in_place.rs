@@ -122,6 +122,13 @@ fn a_damaged_backup_is_refused_before_the_program_is_ended() {
     let Some(hosts) = Hosts::new() else { return };
     let (_hosts, paid) = hosts.backed_up();
     let store = hosts.store();
+    assert!(
+        hosts
+            .world
+            .run(&["restore", &store, "--in-place"])
+            .stderr
+            .contains("needs --at")
+    );
     assert!(super::shell(&format!(
         "find {store} -type f -size +1M -exec truncate -s 9 {{}} +"
     )));
