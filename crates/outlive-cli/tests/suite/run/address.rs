@@ -277,7 +277,10 @@ fn a_replaced_primary_whose_link_returns_does_not_take_the_address_again() {
             .args(["ip", "-4", "-oneline", "monitor", "address"])
             .stdout(Stdio::piped());
         let monitor = Process::start(monitor);
-        network.on("a", "ip link set eth0 up");
+        // It tries once a second, and cannot learn meanwhile that it is replaced.
+        network.on("a", "ip route add blackhole 10.77.0.9 && ip link set eth0 up");
+        std::thread::sleep(Duration::from_millis(2500));
+        network.on("a", "ip route delete blackhole 10.77.0.9");
         first.process.await_role("backup");
         network.on("a", "ip address add 192.0.2.1/32 dev lo");
         let change = monitor.line();

@@ -59,11 +59,27 @@ fn a_host_with_many_files_has_the_region_before_it_has_looked_at_them_all() {
     if !super::shell(&format!("mknod {} c 1 3", device.display())) {
         return eprintln!("SKIPPED: it needs the right to create a device node");
     }
-    assert_eq!(hosts.host("a", IDLES).process.wait(), 1);
+    let without_size = || {
+        let mut command = hosts.world.command([
+            "run",
+            "--json",
+            "--name",
+            &hosts.name,
+            "--dir",
+            "a",
+            "--workdir",
+            "a",
+        ]);
+        command
+            .args(["--", "sh", "-c", IDLES])
+            .current_dir(hosts.world.path(""));
+        Host::of(&hosts.world, "a", command)
+    };
+    assert_eq!(without_size().process.wait(), 1);
     let mut empty = hosts.host("b", IDLES);
     assert_eq!(empty.process.wait(), 1, "{}", empty.said());
     fs::remove_file(device).unwrap();
-    hosts.host("a", IDLES).await_event("running", 1);
+    without_size().await_event("running", 1);
 }
 
 #[test]
