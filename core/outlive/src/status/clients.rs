@@ -14,7 +14,7 @@ pub struct ClientAccess {
     pub listen: Option<SocketAddr>,
     /// The port to which its relay forwards.
     pub program_port: Option<u16>,
-    /// A command runs at its takeover, which may move an address to it.
+    /// Its takeover may move an address to it, by `--address` or by a command.
     pub moves_address: bool,
     /// It has a separate address for Sentinel clients.
     pub has_sentinel: bool,
@@ -24,7 +24,7 @@ pub struct ClientAccess {
     pub max_clients: u64,
     /// Stands for its password.
     pub password: Option<SecretMark>,
-    /// Stands for the arguments of a program.
+    /// Stands for the arguments of a program, or for the moving addresses of `kv` with their port.
     pub arguments: Option<SecretMark>,
     /// Stands for the issuer of its certificate. `None` without TLS.
     pub issuer: Option<Vec<u8>>,

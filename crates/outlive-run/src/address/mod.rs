@@ -316,7 +316,7 @@ fn keep(address: Address, held: &mut Option<Held>, claim: &Claim) -> Result<(), 
         renewals,
         expires_at: Instant::now() + Duration::from_secs(seconds),
     });
-    match renewals < ANNOUNCED.0 || renewals % ANNOUNCED.1 == 0 {
+    match renewals < ANNOUNCED.0 || renewals.is_multiple_of(ANNOUNCED.1) {
         true => neighbours::announce(address.ip, &held.interface).map_err(refused),
         false => Ok(()),
     }
