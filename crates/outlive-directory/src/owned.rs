@@ -383,7 +383,8 @@ impl Owned {
         self.recorder.replica.put_back()
     }
 
-    /// Whether the region still lacks files, or those of this host may lack something of the region.
+    /// Whether the region still lacks files, or those of this host may lack something of the
+    /// region.
     pub fn is_incomplete(&self) -> bool {
         self.recorder.is_filling() || self.recorder.replica.is_doubtful()
     }

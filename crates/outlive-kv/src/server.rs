@@ -97,7 +97,8 @@ pub struct KvOptions {
     pub max_clients: usize,
     /// Allows addresses other than loopback without both a password and TLS.
     pub insecure: bool,
-    /// The addresses that the caller moves with the primary. The status compares them between members.
+    /// The addresses that the caller moves with the primary. The status compares them between
+    /// members.
     pub moving_addresses: Vec<IpAddr>,
     /// The password that clients must give with `AUTH`.
     pub password: Option<Password>,

@@ -75,7 +75,8 @@ pub(crate) struct Callbacks {
     pub(crate) before_change: Box<dyn Fn(u32) + Send + Sync>,
     /// A change of this thread is recorded, and is about to be answered.
     pub(crate) on_change: Box<dyn Fn(u32) -> Replies + Send + Sync>,
-    /// The owner has ended, or a file is damaged. The program must be killed before one of its calls fails.
+    /// The owner has ended, or a file is damaged. The program must be killed before one of its
+    /// calls fails.
     pub(crate) on_end: Arc<dyn Fn() + Send + Sync>,
     /// Mapped pages have found no room. The program must neither go on nor confirm their changes.
     pub(crate) on_lost_pages: Box<dyn Fn() + Send + Sync>,

@@ -86,8 +86,8 @@ pub struct Standing {
     /// A digest of what a host needs to run the primary's program, or 0. A backup gives the one
     /// against which it has checked itself, and counts as ready only while both are equal.
     pub requirements: u64,
-    /// The service's own addresses, at most [`MOST_SERVICE_ADDRESSES`](super::MOST_SERVICE_ADDRESSES),
-    /// while this host has them.
+    /// The service's own addresses, at most
+    /// [`MOST_SERVICE_ADDRESSES`](super::MOST_SERVICE_ADDRESSES), while this host has them.
     pub service_addresses: Vec<IpAddr>,
 }
 

@@ -20,8 +20,8 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 
 impl Restore {
     /// Gives the region of the same name this moment's files. Its program is ended, and its hosts
-    /// start it again afterwards. `back_up` brings the store up to date, unless another process does.
-    /// Also returns the time at which the store has the files that were replaced.
+    /// start it again afterwards. `back_up` brings the store up to date, unless another process
+    /// does. Also returns the time at which the store has the files that were replaced.
     ///
     /// # Errors
     /// [`Error::Refused`], [`Error::Damaged`]; errors of the store and of the region. The program

@@ -195,8 +195,8 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Brings the backup up to date between its usual runs, unless another process is writing to it.
-    /// It removes nothing, and does without raw regions.
+    /// Brings the backup up to date between its usual runs, unless another process is writing to
+    /// it. It removes nothing, and does without raw regions.
     ///
     /// # Errors
     /// As for [`once`](Self::once).

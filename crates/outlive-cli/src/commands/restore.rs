@@ -23,11 +23,11 @@ use crate::progress;
 /// Restore any moment of a stored backup: a region, a program's files, or a whole site
 ///
 /// The result is what a crash at that moment would have left. Everything is verified. Without
-/// --in-place nothing is replaced, and the result gets its name only when it is whole. Until then it is NAME+restoring or
-/// FOLDER.outlive-restoring, which the same command removes when it is run again. A single region
-/// belongs to you. It gets the original's copies and minimum, unless you name others. Out of a
-/// site's backup, it also gets the original's rights. The timers and consumers of a restored pair
-/// wait for `outlive activate`.
+/// --in-place nothing is replaced, and the result gets its name only when it is whole. Until then
+/// it is NAME+restoring or FOLDER.outlive-restoring, which the same command removes when it is run
+/// again. A single region belongs to you. It gets the original's copies and minimum, unless you
+/// name others. Out of a site's backup, it also gets the original's rights. The timers and
+/// consumers of a restored pair wait for `outlive activate`.
 #[derive(Debug, Args)]
 #[command(after_long_help = PLACES)]
 #[command(mut_arg("copies", |it| it.help("Mirrors of the new region; default: as the original")))]

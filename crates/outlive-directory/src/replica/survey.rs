@@ -131,8 +131,8 @@ impl Survey<'_> {
         Ok(())
     }
 
-    /// Takes a file to have its chunks, if the marker allows that. Returns whether nothing is left to
-    /// compare.
+    /// Takes a file to have its chunks, if the marker allows that. Returns whether nothing is left
+    /// to compare.
     fn assume(&mut self, file: FileId, found: &Stat) -> bool {
         let (outcome, chunk_bytes) = (self.outcome, self.outcome.tree.chunk_bytes());
         let trust = self

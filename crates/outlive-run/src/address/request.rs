@@ -28,7 +28,8 @@ struct Request {
 /// Gives the interface an address for so many seconds. Unless it `renews` that, it must be new.
 pub(super) fn add(address: Address, interface: &Interface, seconds: u64, renews: bool) -> io::Result<()> {
     let valid = u32::try_from(seconds).unwrap_or(u32::MAX);
-    // The host's own connections must not come from it. With IPv4 it is a secondary address for that.
+    // The host's own connections must not come from it. With IPv4 it is a secondary address for
+    // that.
     let preferred = if address.ip.is_ipv4() { valid } else { 0 };
     let lifetimes = [preferred, valid, 0, 0].map(u32::to_ne_bytes).concat();
     let flags = (IFA_F_NODAD | IFA_F_NOPREFIXROUTE).to_ne_bytes().to_vec();

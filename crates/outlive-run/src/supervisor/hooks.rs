@@ -26,8 +26,8 @@ impl Hooks {
         }
     }
 
-    /// Gives the addresses up, and runs the hook for releases. If that `may_be_needless`, its failure
-    /// counts only if there was something to undo.
+    /// Gives the addresses up, and runs the hook for releases. If that `may_be_needless`, its
+    /// failure counts only if there was something to undo.
     pub(super) fn release(&self, host: &Host<'_>, may_be_needless: bool) {
         host.addresses.iter().for_each(|it| it.release());
         let failure = run(host, host.supervision.on_release.as_deref(), &|| true);

@@ -92,8 +92,8 @@ impl Packer {
         self
     }
 
-    /// Takes chunks that stay as they are, and that the region has already. Each comes with its file,
-    /// its number and its checksum.
+    /// Takes chunks that stay as they are, and that the region has already. Each comes with its
+    /// file, its number and its checksum.
     pub fn share(&mut self, chunks: impl IntoIterator<Item = (FileId, u64, u64)>) -> io::Result<()> {
         let mut slots = Vec::new();
         for (file, index, sum) in chunks {

@@ -77,7 +77,8 @@ impl Fitness {
     }
 
     /// Why this host must not start the service on the follower's files, and the digest of their
-    /// [`requirements`]. Unless a takeover `is_due`, this host's own side may be as old as one scan.
+    /// [`requirements`]. Unless a takeover `is_due`, this host's own side may be as old as one
+    /// scan.
     pub(in crate::supervisor) fn lack(
         &mut self,
         host: &Host<'_>,
