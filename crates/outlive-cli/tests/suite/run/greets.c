@@ -1,4 +1,5 @@
-/* Listens at port 7000 of all addresses. Answers each byte with its argument and the client's address. */
+/* Listens at port 7000 of all addresses. Answers each byte with its argument and the client's
+ * address. */
 #include <arpa/inet.h>
 #include <stdio.h>
 #include <unistd.h>
