@@ -14,7 +14,7 @@ use crate::error::{RunError, broken};
 use crate::files::names_in;
 use crate::history::{History, Point};
 use crate::marker::{self, Found, State};
-use crate::replica::{FOREIGN, Replica, Trust};
+use crate::replica::{FOREIGN, Inventory, Replica, Trust};
 use crate::reserved::{HISTORY, is_reserved_name};
 use crate::snapshot::Snapshot;
 use crate::tree::Tree;
@@ -204,8 +204,9 @@ impl Admission {
 
     /// Refuses a directory that somebody has certainly changed since it was kept. A host that is
     /// about to serve must not choose between the two.
-    pub(crate) fn refuse_changed(&self, replica: &Replica) -> Result<(), RunError> {
-        let Some(state) = self.state().filter(|_| !self.replace) else {
+    pub(crate) fn refuse_changed(&self, replica: &Replica, inventory: &Inventory) -> Result<(), RunError> {
+        let may_be_changed = |state: &&State| !self.replace && inventory.has_changed_since(state.until_us);
+        let Some(state) = self.state().filter(may_be_changed) else {
             return Ok(());
         };
         match changed_file(replica, state)? {
@@ -222,6 +223,7 @@ impl Admission {
     pub(crate) fn set_changes_aside(
         &self,
         replica: &Replica,
+        inventory: &Inventory,
         history: &History,
         files: Option<&Tree>,
     ) -> Result<(), RunError> {
@@ -232,20 +234,23 @@ impl Admission {
             let may_open = self.replace || !(state.was_owner && state.is_clean);
             replica.judge_folders(state.until_us, files, may_open)?;
         }
+        let set_aside_since = |time_us, why| match inventory.has_changed_since(time_us) {
+            true => replica.set_aside_since(time_us, files, why),
+            false => Ok(()),
+        };
         match self.state() {
             Some(state) if state.origin.is_some_and(|origin| history.has_given_up(origin)) => {
                 replica.set_aside_since(0, None, "since another host's directory was adopted")
             }
-            Some(state) if let Some(checked_us) = state.checked_us => replica.set_aside_since(
+            Some(state) if let Some(checked_us) = state.checked_us => set_aside_since(
                 checked_us.min(state.until_us),
-                files,
                 "written by another process, or by the program while this host could not tell the two apart",
             ),
-            Some(state) if state.is_clean => replica.set_aside_since(state.until_us, files, FOREIGN),
+            Some(state) if state.is_clean => set_aside_since(state.until_us, FOREIGN),
             Some(state) => {
                 let why =
                     "written by another process than the program, or by it just before this host failed";
-                replica.set_aside_since(state.until_us, files, why)?;
+                set_aside_since(state.until_us, why)?;
                 replica.set_unswept_aside(state, files)
             }
             None => Ok(()),

@@ -23,7 +23,7 @@ use crate::instructions::Instructions;
 use crate::options::Keeping;
 use crate::outcome::Outcome;
 use crate::patrol::{Finding, Patrol};
-use crate::replica::{Expendable, Replica, Surveyed, read_run};
+use crate::replica::{Expendable, Inventory, Replica, Surveyed, read_run};
 use crate::rewind::REWINDING;
 use crate::snapshot::Snapshot;
 use crate::surroundings::Surroundings;
@@ -61,8 +61,8 @@ pub struct Follower {
     note: Option<(Vec<u8>, u64)>,
     /// What the directory held, until it is first changed.
     admission: Option<Admission>,
-    /// The directory has just been searched for mounts.
-    has_no_mounts: bool,
+    /// What the directory held when it was admitted, until it is first changed.
+    inventory: Option<Inventory>,
     /// What the last snapshot has left in the directory.
     restored: Table,
     history: History,
@@ -130,7 +130,7 @@ impl Follower {
             reached: (admission.reached(), None),
             own: admission.own(),
             admission: Some(admission),
-            has_no_mounts: false,
+            inventory: None,
             restored: Table::default(),
             history: History::default(),
             patrol: Patrol::default(),
@@ -148,8 +148,7 @@ impl Follower {
         let Some(admission) = &mut self.admission else {
             return Ok(());
         };
-        self.replica.refuse_mounts()?;
-        self.has_no_mounts = true;
+        self.inventory = Some(self.replica.take_inventory(admission.until_us())?);
         if admission.has_position() {
             admission.refuse_newer(&self.replica, &history_with(sets)?, end_of(sets), is_placed)?;
             (self.reached.0, self.own) = (admission.reached(), admission.own());
@@ -172,8 +171,8 @@ impl Follower {
 
     /// Refuses a directory that another process has changed, or has open for writing.
     pub(crate) fn refuse_others(&self) -> Result<(), RunError> {
-        if let Some(admission) = &self.admission {
-            admission.refuse_changed(&self.replica)?;
+        if let (Some(admission), Some(inventory)) = (&self.admission, &self.inventory) {
+            admission.refuse_changed(&self.replica, inventory)?;
         }
         self.replica.refuse_writers()
     }
@@ -546,14 +545,12 @@ impl Follower {
     /// Marks the directory before anything is deleted, so that it is known also after a crash.
     /// Returns the files that may go.
     fn claim(&mut self, history: &History, files: Option<&Tree>) -> Result<Expendable, RunError> {
-        if !std::mem::take(&mut self.has_no_mounts) {
-            self.replica.refuse_mounts()?;
-        }
+        let until_us = self.admission.as_ref().map_or(0, Admission::until_us);
+        let inventory = (self.inventory.take()).map_or_else(|| self.replica.take_inventory(until_us), Ok)?;
         let expendable = if let Some(admission) = &self.admission {
-            // In this order, a change at any moment shows in its time or in the file's stamp.
-            let present = self.replica.all_present(admission.until_us())?;
-            admission.set_changes_aside(&self.replica, history, files)?;
-            present
+            // A change shows in its time if it came before the inventory, and else in the stamp.
+            admission.set_changes_aside(&self.replica, &inventory, history, files)?;
+            inventory.into_expendable()
         } else if self
             .history
             .origin()

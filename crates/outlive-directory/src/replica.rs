@@ -14,6 +14,7 @@ mod edges;
 mod fetch;
 mod folders;
 mod handles;
+mod inventory;
 mod leaving;
 mod links;
 mod mounts;
@@ -33,6 +34,7 @@ mod writers;
 pub(crate) use self::aside::FOREIGN;
 pub(crate) use self::discard::Expendable;
 pub(crate) use self::fetch::read_run;
+pub(crate) use self::inventory::Inventory;
 pub use self::links::{NOT_KEPT, is_expendable};
 pub(crate) use self::reading::Source;
 pub(crate) use self::survey::Surveyed;
@@ -445,7 +447,7 @@ impl Replica {
         })
     }
 
-    /// Empties the directory, and forgets its files. [Refuse mounts](Self::refuse_mounts)
+    /// Empties the directory, and forgets its files. [Take an inventory](Self::take_inventory)
     /// before.
     pub(crate) fn clear(&self, expendable: Expendable) -> io::Result<()> {
         let _names = write(&self.names);

@@ -13,6 +13,15 @@ pub struct Time {
     pub nanoseconds: u32,
 }
 
+impl From<rustix::fs::StatxTimestamp> for Time {
+    fn from(time: rustix::fs::StatxTimestamp) -> Self {
+        Self {
+            seconds: time.tv_sec,
+            nanoseconds: time.tv_nsec,
+        }
+    }
+}
+
 impl Time {
     /// The latest moment at which a file can have got this time, in microseconds since 1970. Some
     /// file systems have only whole seconds.

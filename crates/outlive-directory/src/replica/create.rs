@@ -74,11 +74,11 @@ pub(super) fn look_up(folder: &File, name: &[u8]) -> io::Result<Option<Stat>> {
     })
 }
 
-/// What `stat` leaves out: the birth of a file, and its flags. `None` if it is gone.
+/// Also what `stat` leaves out: the birth of a file, and its flags. `None` if it is gone.
 pub(super) fn look_closer(folder: &File, name: &[u8]) -> io::Result<Option<Statx>> {
     let how = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
     reaching(folder, || {
-        match statx(folder, name, how, StatxFlags::BTIME | StatxFlags::TYPE) {
+        match statx(folder, name, how, StatxFlags::BTIME | StatxFlags::BASIC_STATS) {
             Err(Errno::NOENT) => Ok(None),
             found => Ok(Some(found?)),
         }
@@ -87,10 +87,7 @@ pub(super) fn look_closer(folder: &File, name: &[u8]) -> io::Result<Option<Statx
 
 /// When a file was created, if its file system knows.
 pub(super) fn born(found: &Statx) -> Option<Time> {
-    let time = Time {
-        seconds: found.stx_btime.tv_sec,
-        nanoseconds: found.stx_btime.tv_nsec,
-    };
+    let time = Time::from(found.stx_btime);
     (found.stx_mask & StatxFlags::BTIME.bits() != 0 && time != Time::default()).then_some(time)
 }
 

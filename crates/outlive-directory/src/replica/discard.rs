@@ -17,12 +17,12 @@ use super::aside::Aside;
 use super::create::look_up;
 use super::descent::{Descent, Step};
 use super::stamps::stamp;
-use crate::error::{RunError, naming};
-use crate::files::{changed, names_in, reaching};
+use crate::error::naming;
+use crate::files::{names_in, reaching};
 use crate::tree::Stamp;
 
 /// The stamps of the files that may be deleted or overwritten.
-pub(crate) struct Expendable(HashSet<Stamp>);
+pub(crate) struct Expendable(pub(super) HashSet<Stamp>);
 
 impl Expendable {
     pub(super) fn has(&self, stamp: Stamp) -> bool {
@@ -31,20 +31,6 @@ impl Expendable {
 }
 
 impl Replica {
-    /// Every file that is in the directory now, unless it was changed after this time. A walk that
-    /// sets those aside can miss one that is being renamed.
-    pub(crate) fn all_present(&self, until_us: u64) -> Result<Expendable, RunError> {
-        let mut stamps = HashSet::new();
-        self.walk_changed(0, &mut |folder, name, _, is_folder| {
-            if !is_folder {
-                let found = look_up(folder, name)?.filter(|it| !changed(it).may_be_after(until_us));
-                stamps.extend(found.as_ref().map(stamp));
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(Expendable(stamps))
-    }
-
     /// The files as this host has left them. [Settle](Self::settle) them before.
     pub(crate) fn all_stamped(&self) -> Expendable {
         Expendable(self.tree().files().map(|(_, node)| node.stamp).collect())

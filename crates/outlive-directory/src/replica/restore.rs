@@ -44,8 +44,8 @@ struct Found<'a> {
 }
 
 impl Replica {
-    /// Makes the directory equal to `outcome`, whose chunks are in `region`. [Refuse
-    /// mounts](Self::refuse_mounts) before. `had` is what an earlier call has left.
+    /// Makes the directory equal to `outcome`, whose chunks are in `region`. [Take an
+    /// inventory](Self::take_inventory) before. `had` is what an earlier call has left.
     pub(crate) fn restore(
         &self,
         outcome: Outcome<'_>,

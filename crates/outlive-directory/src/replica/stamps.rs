@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use super::aside::{Aside, FOREIGN};
 use super::create::{look_closer, look_up, refuse_immutable};
 use super::{Replica, write_back};
-use crate::change::{Change, Entry, FileId, Touch};
+use crate::change::{Change, Entry, FileId, Time, Touch};
 use crate::chunks::sum;
 use crate::files::{modified, names_in, reaching};
 use crate::locks::{lock, read, write};
@@ -359,14 +359,18 @@ impl Replica {
 
 /// Other processes may read a file, change its mode and link to it. A folder is known by its names.
 pub(super) fn stamp(stat: &Stat) -> Stamp {
-    let time = modified(stat);
-    let numbers = [stat.st_size, time.seconds, time.nanoseconds.into()].map(i64::to_le_bytes);
-    let look = match FileType::from_raw_mode(stat.st_mode) {
-        FileType::Directory => 0,
-        _ => sum(numbers.as_flattened()).max(1),
-    };
-    Stamp {
-        inode: stat.st_ino,
-        look,
+    match FileType::from_raw_mode(stat.st_mode) {
+        FileType::Directory => Stamp {
+            inode: stat.st_ino,
+            look: 0,
+        },
+        _ => stamp_of_version(stat.st_ino, stat.st_size, modified(stat)),
     }
+}
+
+/// The stamp of a file that is no folder.
+pub(super) fn stamp_of_version(inode: u64, size: i64, modified: Time) -> Stamp {
+    let numbers = [size, modified.seconds, modified.nanoseconds.into()].map(i64::to_le_bytes);
+    let look = sum(numbers.as_flattened()).max(1);
+    Stamp { inode, look }
 }

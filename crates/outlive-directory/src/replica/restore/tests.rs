@@ -47,7 +47,7 @@ impl Join {
         let (snapshot, region) = self.snapshot();
         *write(&self.replica.tree) = snapshot.tree;
         self.replica
-            .restore_names(self.replica.all_present(u64::MAX).unwrap())
+            .restore_names(self.replica.take_inventory(u64::MAX).unwrap().into_expendable())
             .unwrap();
         (snapshot.table.into(), region)
     }
@@ -76,7 +76,7 @@ fn what_is_written_before_the_names_are_restored_is_set_aside() {
     for name in ["a", "b", "old/known"] {
         fs::write(join.path(name), "stale").unwrap();
     }
-    let expendable = join.replica.all_present(u64::MAX).unwrap();
+    let expendable = join.replica.take_inventory(u64::MAX).unwrap().into_expendable();
     for name in ["a", "added", "old/added"] {
         fs::write(join.path(name), "of a person").unwrap();
     }
@@ -205,7 +205,7 @@ fn what_is_written_before_a_restore_fails_among_the_names_is_set_aside() {
     let (mut join, instructions) = (Join::new(), Arc::new(Instructions::default()));
     join.replica.obey(&instructions);
     fs::write(join.path("a"), "stale").unwrap();
-    let expendable = join.replica.all_present(u64::MAX).unwrap();
+    let expendable = join.replica.take_inventory(u64::MAX).unwrap().into_expendable();
     fs::write(join.path("c"), "of a person").unwrap();
     *write(&join.replica.tree) = join.snapshot().0.tree;
     instructions.stop();
@@ -219,7 +219,7 @@ fn a_new_file_that_is_renamed_while_the_directory_is_searched_is_set_aside() {
     let join = Join::new();
     let left_us = join.site.tick();
     fs::write(join.path("temporary"), "of a person").unwrap();
-    let expendable = join.replica.all_present(left_us).unwrap();
+    let expendable = join.replica.take_inventory(left_us).unwrap().into_expendable();
     fs::rename(join.path("temporary"), join.path("a")).unwrap();
     join.restore(expendable);
     assert_eq!(join.site.aside("a").as_deref(), Some("of a person"));
