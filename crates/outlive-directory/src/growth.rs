@@ -106,6 +106,14 @@ impl Limits {
         }
     }
 
+    /// Grows the region to at most `largest` bytes, if it then takes a directory of this size.
+    pub(crate) fn grow_for(&self, primary: &Primary, size: Footprint, largest: u64) -> Result<(), Error> {
+        let growth = self
+            .plan(size, largest)
+            .filter(|_| self.could_take(size, largest));
+        growth.map_or(Ok(()), |growth| primary.make_room(&growth))
+    }
+
     /// The size of the region when it and a directory of so many chunks have filled their common
     /// disk, which has `on_disk` bytes free. The region first gets those that are free `in_medium`.
     fn size_beside(&self, chunks: u64, in_medium: u64, on_disk: u64) -> u64 {

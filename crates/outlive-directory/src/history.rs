@@ -47,6 +47,9 @@ pub struct History {
     /// The last generation in which the program served after it had failed as on other hosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered_in: Option<u64>,
+    /// The size to which the last one let the region grow, if it had a limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_size: Option<u64>,
     /// The TCP ports at which the program was seen to listen.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,

@@ -223,6 +223,7 @@ impl Owned {
         history.program.clone_from(&keeping.program);
         history.is_service = Some(keeping.is_service);
         history.surroundings = surroundings;
+        history.max_size = (keeping.growth.as_ref().map(|(_, most)| *most)).filter(|most| *most < u64::MAX);
         // A directory that keeps other users out by itself needs no folder to do that.
         let root = replica.tree().node(FileId::ROOT).map(|root| root.permissions);
         if root.is_ok_and(|it| !it.admits_others()) {

@@ -9,7 +9,7 @@ use std::io;
 
 use outlive::{Commit, Error, Primary, Session};
 
-use crate::admission::history_with;
+use crate::admission::{history_after, history_of};
 use crate::backlog::has_changes;
 use crate::change::{FileId, begin_set, note_set};
 use crate::chunks::Table;
@@ -47,9 +47,9 @@ impl<'a> Rewind<'a> {
             .rfind(|set| has_changes(&set.bytes))
             .unwrap_or(&newest)
             .sequence;
-        let sets = Vec::from_iter([newest].into_iter().chain(all.updates));
+        let history = history_after(&all.updates).unwrap_or_else(|| history_of(&held.tree));
         Ok(Self {
-            history: history_with(&sets)?.rewound(now_us(), primary.last_sequence(), primary.generation()),
+            history: history.rewound(now_us(), primary.last_sequence(), primary.generation()),
             chunk_bytes: held.tree.chunk_bytes(),
             held: held.table,
             primary,
@@ -81,15 +81,12 @@ impl<'a> Rewind<'a> {
         if self.limits().take(needed) {
             return Ok(());
         }
-        let largest = session.ceiling(self.primary.name(), u64::MAX)?.size;
-        if let Some(growth) = self
-            .limits()
-            .plan(needed, largest)
-            .filter(|_| self.limits().could_take(needed, largest))
-        {
-            self.primary.make_room(&growth)?;
-        }
-        let reason = "the region cannot grow enough to hold what differs beside its present files: give its units more room".to_owned();
+        let ceiling = session.ceiling(self.primary.name(), self.history.max_size.unwrap_or(u64::MAX))?;
+        self.limits().grow_for(self.primary, needed, ceiling.size)?;
+        let reason = format!(
+            "the region cannot grow enough to hold what differs beside its present files: {}",
+            ceiling.obstacle
+        );
         self.limits()
             .take(needed)
             .then_some(())

@@ -89,10 +89,7 @@ impl Owned {
                 return Err(RunError::LacksMirror { region });
             }
             let largest = Grower::new(keeping.growth.clone(), &region).largest(true, &replica, &limits());
-            limits()
-                .plan(needed, largest)
-                .filter(|_| limits().could_take(needed, largest))
-                .map_or(Ok(()), |growth| primary.make_room(&growth))?;
+            limits().grow_for(&primary, needed, largest)?;
         }
         if !limits().take(needed) {
             let [needed, limit] =

@@ -117,7 +117,7 @@ impl Compaction {
 
     /// Whether a chunk of the snapshot is still needed, if only in part.
     pub fn needs(&self, file: FileId, index: u64) -> bool {
-        self.files.get(&file).is_some_and(|it| it.stored.contains(&index))
+        self.files.get(&file).is_some_and(|it| it.needs(index))
     }
 
     /// Whether it stays as it is.
@@ -171,8 +171,12 @@ impl Compaction {
 }
 
 impl Remains {
+    fn needs(&self, index: u64) -> bool {
+        self.stored.contains(&index)
+    }
+
     fn keeps(&self, index: u64) -> bool {
-        self.stored.contains(&index) && !self.updated.contains(&index)
+        self.needs(index) && !self.updated.contains(&index)
     }
 
     fn zero(&mut self, bytes: Range<u64>, chunk_bytes: u64) {

@@ -118,6 +118,26 @@ fn a_backup_that_follows_goes_on_and_has_the_files_before_and_after() {
 }
 
 #[test]
+fn a_restore_keeps_the_size_that_the_hosts_allow() {
+    let Some(hosts) = Hosts::new() else { return };
+    fs::create_dir(hosts.world.path("a")).unwrap();
+    fs::write(hosts.world.path("a/large"), noise(1, 30 << 20)).unwrap();
+    let _hosts = hosts.pair(&["--max-size", "64MiB"], TELLS);
+    let store = hosts.store();
+    let stored = hosts.world.json(&["backup", &hosts.name, "--to", &store]).pop();
+    let at = moment(&stored.unwrap()["until_unix_ms"]);
+    hosts.enter(
+        "mv large old; for part in $(seq 30); do truncate -s -1M old; head -c 1M /dev/urandom >> new; done",
+    );
+    let refused = hosts.world.run(&["restore", &store, "--in-place", "--at", &at]);
+    assert!(refused.stderr.contains("--max-size"), "{}", refused.stderr);
+    assert_eq!(
+        hosts.world.json(&["region", "show", &hosts.name])[0]["size"],
+        64 << 20
+    );
+}
+
+#[test]
 fn a_damaged_backup_is_refused_before_the_program_is_ended() {
     let Some(hosts) = Hosts::new() else { return };
     let (_hosts, paid) = hosts.backed_up();

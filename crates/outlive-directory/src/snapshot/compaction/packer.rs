@@ -118,9 +118,7 @@ impl Packer {
 
     /// Whether a chunk of the snapshot is still needed.
     pub fn needs(&self, file: FileId, index: u64) -> bool {
-        self.files
-            .get(&file)
-            .is_some_and(|it| it.remains.stored.contains(&index))
+        self.files.get(&file).is_some_and(|it| it.remains.needs(index))
     }
 
     /// Takes verified chunks of the snapshot that follow each other in a file, from `index` on.
