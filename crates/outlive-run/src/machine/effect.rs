@@ -199,6 +199,8 @@ pub(crate) enum Topic {
     Address,
     TakeoverHook,
     ReleaseHook,
+    /// A backup host cannot make reading the directory's path fail.
+    Cover,
     OtherProgram,
     OtherSoftware,
     Refused,

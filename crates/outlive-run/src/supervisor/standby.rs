@@ -26,8 +26,11 @@ use crate::relay::{Admits, Target};
 const BATCH_BYTES: u64 = 4 << 20;
 /// How often a host asks whether a damaged snapshot was replaced.
 const REPAIR_POLL: Duration = Duration::from_millis(200);
+/// How often a host tries to cover the directory's path.
+const COVER_EVERY: Duration = Duration::from_secs(5);
 /// The warnings that only a standby has.
-const WARNINGS: [Topic; 5] = [
+const WARNINGS: [Topic; 6] = [
+    Topic::Cover,
     Topic::OtherProgram,
     Topic::OtherSoftware,
     Topic::OtherSettings,
@@ -39,8 +42,9 @@ pub(super) struct Standby {
     backup: Backup,
     follower: Follower,
     fitness: Fitness,
-    /// `None` until the files are away from their path. Then it has the outcome of one try.
-    cover: Option<Option<Cover>>,
+    cover: Option<Cover>,
+    /// When the path is next tried to be covered.
+    cover_due: Duration,
     /// What the region remembered when this host last chose the program's surroundings.
     remembered: Option<Surroundings>,
     /// Why this host suspects the owner, and since when.
@@ -67,6 +71,7 @@ impl Standby {
             follower,
             fitness: Fitness::new(host)?,
             cover: None,
+            cover_due: Duration::ZERO,
             remembered: None,
             suspicion: None,
         })
@@ -139,12 +144,31 @@ impl Standby {
             }),
         };
         if seen.sequence > 0 && !seen.is_behind {
-            self.cover.get_or_insert_with(|| cover(host));
+            self.cover_path(host);
             self.compare_with_owner(host)?;
             self.fitness.scan(host, &region.owner);
         }
         (seen.lack, seen.requirements) = self.fitness.lack(host, &self.follower, seen.suspected.is_some());
         Ok(Event::Followed(seen))
+    }
+
+    /// Only a mount that other processes see can keep them from reading the empty folder.
+    fn cover_path(&mut self, host: &Host<'_>) {
+        let program = &host.options.program;
+        let is_empty = program.shared_mount && host.files() != program.directory;
+        if self.cover.is_some() || !is_empty || clock::now() < self.cover_due {
+            return;
+        }
+        self.cover_due = clock::now() + COVER_EVERY;
+        let covered = (host.service.hold_back()).and_then(|()| Cover::over(&program.directory));
+        let warning = covered.as_ref().err().map(|error| {
+            format!(
+                "{} looks empty on this backup host, so a job that archives it here stores nothing: {error}",
+                program.directory.display()
+            )
+        });
+        host.warn(Topic::Cover, warning);
+        self.cover = covered.ok();
     }
 
     fn aim_relay(&self, host: &Host<'_>) {
@@ -335,24 +359,6 @@ impl Standby {
         (host.tell)(Notice::TakenOver { certificate });
         Owner::begin(host, directory, succession)
     }
-}
-
-/// Only a mount that other processes see can keep them from reading the empty folder.
-fn cover(host: &Host<'_>) -> Option<Cover> {
-    let program = &host.options.program;
-    if !program.shared_mount || host.files() == program.directory {
-        return None;
-    }
-    let covered = host
-        .service
-        .hold_back()
-        .and_then(|()| Cover::over(&program.directory));
-    let remark = |error: &_| {
-        host.remark(format!(
-            "the directory's path looks empty on this backup host: {error}"
-        ))
-    };
-    covered.inspect_err(remark).ok()
 }
 
 fn stop(host: &Host<'_>, follower: &Follower, is_orderly: bool) {

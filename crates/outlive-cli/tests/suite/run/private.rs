@@ -197,3 +197,31 @@ fn reading_the_path_fails_on_a_backup_host_until_it_takes_over_or_ends() {
     super::eventually(|| list("a") == Ok(0));
     drop(second);
 }
+
+#[test]
+fn a_backup_host_warns_for_as_long_as_its_path_looks_empty() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = "touch orders; exec sleep 1000";
+    let first = hosts.host("a", script);
+    first.await_event("running", 1);
+    let run = hosts.command("b", &[], script);
+    let mut command = hosts.world.on(Command::new("unshare"), &["--mount"]);
+    command.arg(run.get_program()).args(run.get_args());
+    let second = Host::of(&hosts.world, "b", command);
+    hosts.await_backups(1);
+    hosts.switch_over();
+    second.await_event("running", 1);
+
+    // The owner has its device open already.
+    let within = |script: &str| {
+        super::shell(&format!(
+            "nsenter --target {} --mount {script}",
+            second.process.id()
+        ))
+    };
+    assert!(within("mount --bind /dev/null /dev/fuse"));
+    hosts.switch_over();
+    eventually(|| hosts.status().contains("looks empty on this backup host"));
+    assert!(within("umount /dev/fuse"));
+    eventually(|| hosts.status().starts_with("ok"));
+}
