@@ -114,12 +114,12 @@ impl Drop for Network {
 /// Binds a queue of this thread's namespace. The table of an earlier gate must not lead to it,
 /// because that table holds back replies whose changes are lost.
 pub(super) fn free_queue() -> io::Result<Queue> {
-    let taken = Nftables::open()?.queues()?;
+    let taken = Nftables::open()?.tables()?;
     let draw = || FIRST_QUEUE | uuid::Uuid::new_v4().as_fields().1;
     let mut bound = Err(io::ErrorKind::AddrInUse.into());
     for number in std::iter::repeat_with(draw)
         .take(DRAWS)
-        .filter(|it| !taken.contains(it))
+        .filter(|it| taken.iter().all(|table| table.queue != *it))
     {
         bound = bound.or_else(|_| Queue::bind(number));
     }

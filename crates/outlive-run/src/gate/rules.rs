@@ -342,8 +342,20 @@ fn comment(text: &str) -> RuleAttribute {
     RuleAttribute::UserData([&[0, length], text.as_bytes(), &[0]].concat())
 }
 
+/// A test that each packet passes, because no interface has a space in its name. `nft` lists it as
+/// `oifname != "gate" #"`, so the rest of the rule is a comment in a saved ruleset. `nft` could not
+/// load that rest, and it must not hold packets after its gate has ended.
+fn begin_listed_comment() -> Vec<Expressions> {
+    meta(
+        MetaKey::Oifname,
+        Operator::NotEqual,
+        b"gate\" #\0\0\0\0\0\0\0\0\0",
+    )
+}
+
 fn rule<const N: usize>(chain: &str, steps: [Vec<Expressions>; N]) -> Rule {
-    let expressions = steps.into_iter().flatten().map(Into::into);
+    let steps = [begin_listed_comment()].into_iter().chain(steps);
+    let expressions = steps.flatten().map(Into::into);
     vec![
         RuleAttribute::Chain(chain.to_owned()),
         RuleAttribute::Expressions(expressions.collect()),

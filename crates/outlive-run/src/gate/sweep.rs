@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::network::{Namespace, Network};
 use super::queue::Queue;
-use super::table::Nftables;
+use super::table::{Nftables, TableName};
 use crate::cgroup::{Cgroup, move_to_guards};
 use crate::netlink::{Netlink, value_of};
 use crate::program::Channel;
@@ -42,10 +42,10 @@ const INET_DIAG_CGROUP_ID: u16 = 21;
 /// table stays while its gate lives, or while a process remains in a cgroup that is not `reused`.
 pub(crate) fn sweep(reused: &[u64]) -> io::Result<Vec<u16>> {
     let nftables = Nftables::open()?;
-    let remove = |queue| {
+    let remove = |table: &TableName| {
         // This fails for a living gate, and keeps other sweeps away.
-        let _queue = Queue::bind(queue)?;
-        let mut ids = nftables.cgroups(queue)?;
+        let _queue = Queue::bind(table.queue)?;
+        let mut ids = nftables.cgroups(table)?;
         let mut living = Cgroup::root().tree();
         living.retain(|it| it.id().is_some_and(|id| ids.contains(&id)));
         if living
@@ -56,15 +56,14 @@ pub(crate) fn sweep(reused: &[u64]) -> io::Result<Vec<u16>> {
         }
         ids.extend(living.iter().flat_map(Cgroup::tree).filter_map(|it| it.id()));
         reset_connections(&Netlink::open(netlink::SOCK_DIAG)?, &ids)?;
-        nftables.delete(queue)?;
+        nftables.delete(table)?;
         living
             .iter()
             .filter(|it| super::is_gate_cgroup(it))
             .try_for_each(Cgroup::remove)
     };
-    let mut queues = nftables.queues()?;
-    queues.retain(|queue| remove(*queue).is_err());
-    Ok(queues)
+    let left = nftables.tables()?.into_iter().filter(|it| remove(it).is_err());
+    Ok(left.map(|it| it.queue).collect())
 }
 
 /// Resets the TCP connections of these cgroups that may have something left to send.

@@ -1,4 +1,4 @@
-//! A gate's table in nftables. It is named after its queue, as in `outlive-40123`.
+//! A gate's table in nftables. It is named after its queue; see [`TableName`].
 //!
 //! The table outlasts the supervisor, because the sockets of a killed service send their replies
 //! again. It must also outlast `nft flush ruleset`, with which a firewall reloads. Since Linux 6.9,
@@ -31,6 +31,27 @@ const PREFIX: &str = "outlive-";
 /// Room for one transaction, which takes about a kilobyte for each container.
 const TRANSACTION_BYTES: usize = 4 << 20;
 
+/// The name of a table, which begins as in `outlive-40123`.
+#[derive(Clone)]
+pub(super) struct TableName {
+    pub(super) queue: u16,
+    text: String,
+}
+
+impl TableName {
+    /// `nft` lists the end of this name as the start of a comment. So a saved ruleset declares
+    /// another table, and also loads while the kernel lets only the gate change this one.
+    pub(super) fn of_gate(queue: u16) -> Self {
+        let text = format!("{PREFIX}{queue} {{ # gate");
+        Self { queue, text }
+    }
+
+    fn parse(text: String) -> Option<Self> {
+        let queue = text.strip_prefix(PREFIX)?.split(' ').next()?.parse().ok()?;
+        Some(Self { queue, text })
+    }
+}
+
 /// A connection to the nftables of one network namespace.
 pub(super) struct Nftables(Netlink);
 
@@ -42,23 +63,23 @@ impl Nftables {
         Ok(Self(socket))
     }
 
-    /// The queues for which there is a gate's table.
-    pub(super) fn queues(&self) -> io::Result<Vec<u16>> {
+    /// The tables of gates, and their copies from a saved ruleset.
+    pub(super) fn tables(&self) -> io::Result<Vec<TableName>> {
         let request = NfTablesMessage::GetTable(TableMessage { attributes: vec![] });
         let attributes = self.dump(request)?.flat_map(|message| match message {
             NfTablesMessage::NewTable(table) => table.attributes,
             _ => Vec::new(),
         });
-        let queues = attributes.filter_map(|attribute| match attribute {
-            TableAttribute::Name(name) => name.strip_prefix(PREFIX)?.parse().ok(),
+        let tables = attributes.filter_map(|attribute| match attribute {
+            TableAttribute::Name(name) => TableName::parse(name),
             _ => None,
         });
-        Ok(queues.collect())
+        Ok(tables.collect())
     }
 
     /// The ids of the cgroups that a table covers. It has none if it is missing.
-    pub(super) fn cgroups(&self, queue: u16) -> io::Result<Vec<u64>> {
-        let rules = self.dump(NfTablesMessage::GetRule(rule_in(queue, Rule::new())))?;
+    pub(super) fn cgroups(&self, name: &TableName) -> io::Result<Vec<u64>> {
+        let rules = self.dump(NfTablesMessage::GetRule(rule_in(name, Rule::new())))?;
         let cgroups = rules.filter_map(|message| match message {
             NfTablesMessage::NewRule(rule) => rules::cgroup_in(&rule.attributes),
             _ => None,
@@ -66,8 +87,8 @@ impl Nftables {
         Ok(cgroups.collect())
     }
 
-    pub(super) fn delete(&self, queue: u16) -> io::Result<()> {
-        self.commit([(NfTablesMessage::DeleteTable(table(queue, None)), 0)])
+    pub(super) fn delete(&self, name: &TableName) -> io::Result<()> {
+        self.commit([(NfTablesMessage::DeleteTable(table(name, None)), 0)])
     }
 
     /// Has the kernel check a table without creating it.
@@ -75,12 +96,17 @@ impl Nftables {
         // Removing a hook would drop the packets that wait at other gates.
         let chains = CHAINS.map(|(name, _)| (name, None));
 
-        self.0.call(transaction(contents(queue, None, chains, scope)))
+        self.0.call(transaction(contents(
+            &TableName::of_gate(queue),
+            None,
+            chains,
+            scope,
+        )))
     }
 
     /// Creates a table, or replaces its rules. No packet sees a state in between.
-    fn write(&self, queue: u16, flags: Option<TableFlags>, scope: &Scope) -> io::Result<()> {
-        self.commit(contents(queue, flags, CHAINS, scope))
+    fn write(&self, name: &TableName, flags: Option<TableFlags>, scope: &Scope) -> io::Result<()> {
+        self.commit(contents(name, flags, CHAINS, scope))
     }
 
     fn commit(&self, changes: impl IntoIterator<Item = Change>) -> io::Result<()> {
@@ -106,7 +132,7 @@ pub(super) struct Table {
 
 struct Written {
     nftables: Nftables,
-    queue: u16,
+    name: TableName,
     flags: Option<TableFlags>,
     scope: Scope,
 }
@@ -136,10 +162,11 @@ impl Table {
 
     fn with_flags(queue: u16, flags: Option<TableFlags>) -> io::Result<Self> {
         let (nftables, scope) = (Nftables::open()?, Scope::default());
-        nftables.write(queue, flags, &scope)?;
+        let name = TableName::of_gate(queue);
+        nftables.write(&name, flags, &scope)?;
         let written = Written {
             nftables,
-            queue,
+            name,
             flags,
             scope,
         };
@@ -164,7 +191,7 @@ impl Table {
         let mut scope = written.scope.clone();
         change(&mut scope);
         if scope != written.scope {
-            written.nftables.write(written.queue, written.flags, &scope)?;
+            written.nftables.write(&written.name, written.flags, &scope)?;
             written.scope = scope;
         }
         Ok(())
@@ -173,7 +200,7 @@ impl Table {
     /// Call it when the table covers nothing.
     pub(super) fn delete(&self) -> io::Result<()> {
         let written = lock(&self.written);
-        written.nftables.delete(written.queue)
+        written.nftables.delete(&written.name)
     }
 }
 
@@ -186,14 +213,14 @@ fn keep_restoring(written: &Weak<Mutex<Written>>, changes: &Netlink, end: &PipeR
         let written = written.upgrade()?;
         let Written {
             nftables,
-            queue,
+            name,
             scope,
             ..
         } = &mut *lock(&written);
         let is_whole = nftables
-            .cgroups(*queue)
+            .cgroups(name)
             .is_ok_and(|found| found.len() == scope.cgroups.all().count());
-        if !is_whole && nftables.write(*queue, None, scope).is_err() {
+        if !is_whole && nftables.write(name, None, scope).is_err() {
             // Writes now wait for their commits, until the gate has covered the service again.
             *scope = Scope::default();
         }
@@ -203,12 +230,17 @@ fn keep_restoring(written: &Weak<Mutex<Written>>, changes: &Netlink, end: &PipeR
 /// A request with its flags.
 type Change = (NfTablesMessage, u16);
 
-fn contents(queue: u16, flags: Option<TableFlags>, chains: rules::Chains, scope: &Scope) -> Vec<Change> {
-    let mut changes = vec![(NfTablesMessage::NewTable(table(queue, flags)), NLM_F_CREATE)];
-    for (name, hook) in chains {
+fn contents(
+    name: &TableName,
+    flags: Option<TableFlags>,
+    chains: rules::Chains,
+    scope: &Scope,
+) -> Vec<Change> {
+    let mut changes = vec![(NfTablesMessage::NewTable(table(name, flags)), NLM_F_CREATE)];
+    for (chain, hook) in chains {
         let mut attributes = vec![
-            ChainAttribute::Table(name_of(queue)),
-            ChainAttribute::Name(name.to_owned()),
+            ChainAttribute::Table(name.text.clone()),
+            ChainAttribute::Name(chain.to_owned()),
         ];
         attributes.extend(hook.map(|(number, priority)| {
             let number = Hook::Number(HookNumber::Inet(number));
@@ -219,10 +251,10 @@ fn contents(queue: u16, flags: Option<TableFlags>, chains: rules::Chains, scope:
             NLM_F_CREATE,
         ));
     }
-    changes.push((NfTablesMessage::DeleteRule(rule_in(queue, Rule::new())), 0));
-    for rule in rules::of(scope, queue) {
+    changes.push((NfTablesMessage::DeleteRule(rule_in(name, Rule::new())), 0));
+    for rule in rules::of(scope, name.queue) {
         changes.push((
-            NfTablesMessage::NewRule(rule_in(queue, rule)),
+            NfTablesMessage::NewRule(rule_in(name, rule)),
             NLM_F_CREATE | NLM_F_APPEND,
         ));
     }
@@ -247,17 +279,13 @@ fn for_both_families(message: NfTablesMessage) -> NetfilterMessage {
     NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::Inet, 0, 0), message)
 }
 
-fn table(queue: u16, flags: Option<TableFlags>) -> TableMessage {
-    let mut attributes = vec![TableAttribute::Name(name_of(queue))];
+fn table(name: &TableName, flags: Option<TableFlags>) -> TableMessage {
+    let mut attributes = vec![TableAttribute::Name(name.text.clone())];
     attributes.extend(flags.map(TableAttribute::Flags));
     TableMessage { attributes }
 }
 
-fn rule_in(queue: u16, mut attributes: Rule) -> RuleMessage {
-    attributes.push(RuleAttribute::Table(name_of(queue)));
+fn rule_in(name: &TableName, mut attributes: Rule) -> RuleMessage {
+    attributes.push(RuleAttribute::Table(name.text.clone()));
     RuleMessage { attributes }
-}
-
-fn name_of(queue: u16) -> String {
-    format!("{PREFIX}{queue}")
 }

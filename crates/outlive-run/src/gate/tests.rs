@@ -7,7 +7,7 @@ use nix::sched::{CloneFlags, unshare};
 
 use super::new_cgroup;
 use super::rules::Cgroups;
-use super::table::{Nftables, Table};
+use super::table::{Nftables, Table, TableName};
 
 #[test]
 fn a_table_that_another_process_deletes_is_restored() {
@@ -22,10 +22,11 @@ fn a_table_that_another_process_deletes_is_restored() {
         table
             .change(|scope| scope.cgroups = Cgroups::of(std::slice::from_ref(&own)))
             .unwrap();
+        let name = TableName::of_gate(7);
         for _ in 0..3 {
-            firewall.delete(7).unwrap();
+            firewall.delete(&name).unwrap();
             let deadline = Instant::now() + Duration::from_secs(60);
-            while firewall.cgroups(7).unwrap() != [own.id().unwrap()] {
+            while firewall.cgroups(&name).unwrap() != [own.id().unwrap()] {
                 assert!(Instant::now() < deadline);
                 thread::yield_now();
             }

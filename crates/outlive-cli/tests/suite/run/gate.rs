@@ -328,6 +328,39 @@ fn a_held_reply_never_arrives_after_a_crash_of_all_processes() {
 }
 
 #[test]
+fn a_saved_ruleset_loads_beside_the_gate_and_after_it_and_holds_nothing() {
+    with_gate(|hosts| {
+        let Some(_) = tables() else { return };
+        let (host, client) = hosts.service(&[]);
+        let saved = hosts.world.path("nftables.conf").display().to_string();
+        assert!(shell(&format!(
+            "nft add table inet own && {{ echo flush ruleset; nft list ruleset; }} > {saved}"
+        )));
+        let loads = || {
+            shell(&format!(
+                "nft flush ruleset; nft -f {saved} && nft -f {saved} && nft list table inet own"
+            ))
+        };
+        assert!(loads());
+        hosts.serve.process.stop();
+        client.ask(&host, "w");
+        assert!(!client.hears_within(RETRANSMITS));
+        hosts.resume_unit();
+        assert_eq!(client.reply().unwrap(), 'w');
+
+        host.end();
+        assert!(loads());
+        let rules = Command::new("nft")
+            .args(["list", "ruleset"])
+            .output()
+            .unwrap()
+            .stdout;
+        let rules = String::from_utf8(rules).unwrap();
+        assert!(!rules.contains("goto") && !rules.contains("xt "), "{rules}");
+    });
+}
+
+#[test]
 fn a_reload_of_the_firewall_leaves_the_gate_shut() {
     with_gate(|hosts| {
         let Some(_) = tables() else { return };
