@@ -1,6 +1,6 @@
 """A training run that can be killed at any moment, and ends as if it had not been.
 
-Start it again after a crash, on this host or on another one: it goes on at the step that it was at.
+Start it again after a crash, on this host or on another one: it goes on at its last saved step.
 
     python training.py run-17 --steps 400
 """
@@ -13,7 +13,7 @@ import outlive.torch
 
 
 def main() -> None:
-    """Train, and save after every step."""
+    """Train, and save as often as that costs next to nothing."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("run", help="the run's name")
     parser.add_argument("--steps", type=int, default=400)
@@ -41,7 +41,7 @@ def main() -> None:
             loss.backward()
             optimizer.step()
             scheduler.step()
-            run.save(step + 1)
+            run.maybe_save(step + 1, last=arguments.steps)
             print(step + 1, loss.item(), flush=True)
 
 

@@ -13,7 +13,7 @@ import outlive.torch
 
 
 def main(name: str) -> None:
-    """Train, and save every step."""
+    """Train, and save the steps that are due."""
     # The order of the data then depends only on the epoch.
     order = DataLoaderConfiguration(use_seedable_sampler=True, data_seed=17)
     accelerator = Accelerator(dataloader_config=order)
@@ -35,7 +35,7 @@ def main(name: str) -> None:
                 optimizer.step()
                 scheduler.step()
                 optimizer.zero_grad()
-                run.save(run.step + 1)
+                run.maybe_save(run.step + 1, last=sentences.EPOCHS * len(loader))
                 print(f"step {run.step}", flush=True)
     print("weights", sentences.digest(model.state_dict()))
 

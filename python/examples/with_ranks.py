@@ -18,7 +18,7 @@ STEPS = 9
 
 
 def main() -> None:
-    """Train on the CPU, and save every step."""
+    """Train on the CPU, and save the steps that are due."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("run", help="the run's name")
     parser.add_argument("--fsdp", action="store_true", help="shard the model")
@@ -44,7 +44,7 @@ def main() -> None:
             model(**batch).loss.backward()
             optimizer.step()
             optimizer.zero_grad()
-            run.save(step + 1)
+            run.maybe_save(step + 1, last=STEPS)
             print(f"step {step + 1}", flush=True)
     weights = get_model_state_dict(model, options=StateDictOptions(full_state_dict=True))
     print("weights", sentences.digest(weights), flush=True)

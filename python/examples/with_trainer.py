@@ -25,7 +25,7 @@ class Progress(TrainerCallback):
 
 
 def main(name: str) -> None:
-    """Train, and save every step."""
+    """Train, and save the steps that are due."""
     arguments = TrainingArguments(
         num_train_epochs=sentences.EPOCHS,
         per_device_train_batch_size=sentences.BATCH_SIZE,

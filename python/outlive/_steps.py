@@ -75,6 +75,94 @@ class Soundness(NamedTuple):
     """The places where they do not count from now on, such as masks."""
 
 
+class Marks(NamedTuple):
+    """What a run has found out about the steps that may stay as older ones."""
+
+    milestones: list[int]
+    doubtful: list[int]
+    infinite: list[str] | None
+    """The places where NaN or infinities are normal."""
+
+    def up_to(self, step: int) -> Marks:
+        """Return what holds after the run has gone back to a step."""
+        return self._replace(milestones=[at for at in self.milestones if at <= step])
+
+
+class Plan(NamedTuple):
+    """One rank's part in a save."""
+
+    save: Save
+    pin: bool
+    listed: list[Kept]
+    """All that the rank's region has."""
+    kept: list[Kept]
+    """The steps that count."""
+    pinned: set[int]
+    """Those of them that are pinned."""
+    older: list[int]
+    """Those that stay as older steps."""
+    marks: Marks
+    """What the new step records."""
+    not_finite: set[str]
+    spare_slots: int
+
+    @property
+    def pinned_after(self) -> set[int]:
+        """The steps that are pinned once the save has begun."""
+        return self.pinned | ({self.save.step} if self.pin else set())
+
+    @property
+    def least_slots(self) -> int:
+        """The slots for the pins, the last step that counts, and the new one."""
+        return len(self.pinned) + self.pin + 2 + self.spare_slots
+
+    def protected(self, options: Options) -> list[Kept]:
+        """Return the steps that the save must not overwrite."""
+        # Going back overwrites a step that it gives up, and not the one that it returns to.
+        step, goes_back = self.save.step, self.save.goes_back
+        staying = [at for at in self.kept[:-1] if at.save.step <= step or not goes_back]
+        return protected(staying + self.kept[-1:], self.older, self.pinned, options)
+
+
+def plan(  # noqa: PLR0913
+    save: Save,
+    of_ranks: Sequence[list[Kept]],
+    rank: int,
+    *,
+    pinned: set[int],
+    pin: bool,
+    marks: Marks,
+    options: Options,
+    not_finite: set[str] | None,
+) -> Plan:
+    """Plan a save from what all ranks have. `not_finite` is None unless a milestone is due."""
+    step, kept = save.step, complete(with_pins(of_ranks, pinned), rank)
+    numbers = {at.save.step for at in kept}
+    milestones = [at for at in marks.milestones if at in numbers]
+    older = best(milestones, marks.doubtful, options.older)
+    marks = Marks(milestones, [at for at in marks.doubtful if at in milestones], marks.infinite)
+    if not_finite is not None and (sound := judge(not_finite, marks.infinite)):
+        # One more than stay, since the new one may fail.
+        marks = Marks(
+            [*(at for at in older if at != step), step],
+            [at for at in marks.doubtful if at != step] + [step] * sound.is_doubtful,
+            sound.normal,
+        )
+    return Plan(
+        save._replace(follows=kept[-1].save.follows + 1 if kept else 0),
+        pin or step in pinned & numbers,
+        of_ranks[rank],
+        kept,
+        pinned & numbers,
+        older,
+        marks,
+        not_finite or set(),
+        # A rank's newest snapshot may be a save that another rank has missed. It does not count,
+        # and yet takes a slot until the next save is committed.
+        spare_slots=int(len(of_ranks) > 1),
+    )
+
+
 def label(save: Save, rank: int = 0, ranks: int = 1) -> str:
     """Return the label of a rank's snapshot."""
     step = f"step {save.step}{_GONE_BACK if save.goes_back else ''}"

@@ -1,10 +1,10 @@
-"""Checkpoints of torch models, as often as after every step.
+"""Checkpoints of torch models, as often as they cost the training next to nothing.
 
     run = outlive.torch.Run("run-17", model=model, optimizer=optimizer)  # loads what is there
     for step in range(run.step, 10_000):
         loss = train(model, next(batches))
         optimizer.step()
-        run.save(step + 1)  # copies the state, and sends it in the background
+        run.maybe_save(step + 1, last=10_000)  # if due, copies the state and sends it meanwhile
 
 A state is kept without pickle, in the layout of safetensors.
 """
@@ -15,6 +15,7 @@ import contextlib
 import gc
 import json
 import operator
+import sys
 import warnings
 import weakref
 from typing import TYPE_CHECKING, Any, Protocol
@@ -23,16 +24,16 @@ import outlive
 from outlive import _contents, _exit, _published, _room, _steps
 from outlive._closing import Closing
 from outlive._run import _loaders, _parts, _ranks, _sharing, _signals
-from outlive._run._attendance import Attendance
 from outlive._run._attendance import join as _join
 from outlive._run._history import History
-from outlive._run._saver import Saver, refuse_slots
+from outlive._run._retention import refuse_slots
+from outlive._run._saver import Obstacle, Saver
 from outlive._run._start import Start
 from outlive._state import _image
 from outlive._state._filling import fill_from, fill_state, load_state, module_memories
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     import torch
 
@@ -290,8 +291,8 @@ class Run(Closing):
 
     Starting the same run elsewhere stops this one: a later call raises `outlive.Fenced`.
 
-    Under DDP and FSDP, every rank makes the run and calls `save` and `settle` alike. Each rank
-    saves its own state, and a step counts when all have saved it.
+    Under DDP and FSDP, every rank makes the run and calls `maybe_save`, `save` and `settle` alike.
+    Each rank saves its own state, and a step counts when all have saved it.
     """
 
     def __init__(  # noqa: PLR0913
@@ -314,8 +315,8 @@ class Run(Closing):
     ) -> None:
         """Begin the run, or resume it. If the load fails, a job that has the run goes on.
 
-        A value that cannot be saved raises `TypeError`. A `state_dict()` of your own that may have
-        side effects is called only by `save`, which then raises that.
+        A value that cannot be saved raises `TypeError`. A `state_dict()` of your own may have
+        side effects, so only a save calls it, and then raises that.
 
         `step` goes back to one of `steps`, and gives up all later ones. If one of those is pinned,
         that needs `abandon_pins`. Only the step that was saved last has `notes`.
@@ -350,13 +351,7 @@ class Run(Closing):
         """
         given = {"model": model, "optimizer": optimizer}
         parts = {**{key: part for key, part in given.items() if part is not None}, **parts}
-        # A part may have the name of an option that is younger than the run.
-        step = _unless_part(parts, "step", step)
-        abandon_pins = _unless_part(parts, "abandon_pins", abandon_pins)
-        older = _unless_part(parts, "older", older)
-        lend = _unless_part(parts, "lend", lend)
-        self._restores_random = _unless_part(parts, "restore_random", restore_random) is not False
-        group = _unless_part(parts, "group", group)
+        self._restores_random = restore_random
         asked = {"keep": keep, "older": older, "pins": pins}
         for key, least in (("keep", 1), ("older", 0), ("pins", 0)):
             _refuse_less(key, asked[key], least)
@@ -373,12 +368,10 @@ class Run(Closing):
         self.session = session or outlive.connect()
         self._parts = self._make_parts(_parts.with_scalers(parts))
         self._parts.warn_of_omissions(name)
-        self._has_saved = False
+        self._has_saved = self._has_skipped = False
         self._ended: outlive.Error | None = None
         self._is_fenced = False
-        joined = _join(self.session, name, group, self._parts, (step, abandon_pins, named))
-        # Tests replace `_join`, and give only ranks and a job.
-        attendance = Attendance(*joined)
+        attendance = _join(self.session, name, group, self._parts, (step, abandon_pins, named))
         region = _steps.region_of(name, attendance.rank)
         history = History(self.session, region, attendance.job, copies)
         self._saver = Saver(history, attendance, named, lend=lend)
@@ -404,7 +397,7 @@ class Run(Closing):
     @property
     def pinned(self) -> list[int]:
         """The steps that are kept until they are unpinned, also across restarts."""
-        return sorted(self._saver.pinned)
+        return sorted(self._saver.retention.pinned)
 
     @property
     def steps(self) -> list[int]:
@@ -418,7 +411,33 @@ class Run(Closing):
 
     def unpin(self, step: int) -> None:
         """Let a pinned step go, from the next save on."""
-        self._saver.pinned.discard(step)
+        self._saver.retention.pinned.discard(step)
+
+    def maybe_save(self, step: int, *, last: int | None, pin: bool = False) -> bool:
+        """Begin to save the state after so many steps, if that is due. Tell whether it was.
+
+        Call it after every step. A save is due when none is under way, and when the last ones have
+        cost the training at most 2 % of its time. The call never waits for the server: during an
+        outage it warns once, and saves nothing. It raises any other error of an earlier save.
+
+        `last` is the step at which the training ends. That one and a pinned one are always saved,
+        as by `save`. A loop that ends otherwise calls `save(run.step)` before it leaves, and passes
+        None if it has no planned end.
+
+        After SIGTERM, the next call saves and waits for the commit; with several ranks, it is the
+        call after that. Unless the program has a handler, the signal then ends the process. It does
+        so without a save if none begins within 20 s.
+        """
+        step = self._checked(step)
+        is_last = last is not None and step >= last
+        if pin or is_last:
+            self._save(step, pin=bool(pin))
+            if is_last:
+                with self._saver.stalling():
+                    self._saver.history.wait()
+                    self._saver.termination.close()
+            return True
+        return self._save_if_due(step)
 
     def save(self, step: int, *, pin: bool = False) -> None:
         """Begin to save the state after so many steps. Wait for the save before, first.
@@ -429,14 +448,7 @@ class Run(Closing):
         A lower step than the last gives up nothing. A pinned step gets other tensors only with
         `pin`.
         """
-        step = operator.index(step)
-        if step < self.step and not self._has_saved:
-            message = (
-                f"run {self.name} has resumed at step {self.step}, and saves step {step}: "
-                "should the loop begin at `run.step`?"
-            )
-            warnings.warn(message, stacklevel=2)
-        self._save(step, pin=bool(pin))
+        self._save(self._checked(step), pin=bool(pin))
 
     def settle(self) -> outlive.Receipt | None:
         """Wait until all ranks have committed the last save. Return its receipt, the first time."""
@@ -467,7 +479,7 @@ class Run(Closing):
                 self._saver.history.note(text)
 
     def refuse_if_replaced(self) -> None:
-        """Raise `outlive.Fenced` if another job has taken the run over. It waits for the last save.
+        """Raise `outlive.Fenced` if another job has taken the run over.
 
         Call it before you write files that the successor writes too.
         """
@@ -486,26 +498,86 @@ class Run(Closing):
             with _signals.deferred(interrupts=False):
                 if self._ended is None:
                     self._end()
+                    self._warn_of_skipped_end()
                 elif self._is_fenced:
                     self._is_fenced = False
                     self._refuse_if_ended()
 
+    def _warn_of_skipped_end(self) -> None:
+        # After an exception, the next job repeats the steps.
+        if self._has_skipped and sys.exception() is None:
+            message = (
+                f"run {self.name} ends without step {self.step}, which maybe_save has skipped: "
+                "call `run.save(run.step)` before the loop ends early"
+            )
+            warnings.warn(message, stacklevel=3)
+
     def _make_parts(self, parts: dict[str, object]) -> _parts.Parts:
         return _parts.Parts(parts)
 
-    def _save(self, step: int, *, pin: bool, back_to: outlive.Set | None = None) -> None:
+    def _checked(self, step: int) -> int:
+        step = operator.index(step)
+        if step < self.step and not (self._has_saved or self._has_skipped):
+            message = (
+                f"run {self.name} has resumed at step {self.step}, and saves step {step}: "
+                "should the loop begin at `run.step`?"
+            )
+            warnings.warn(message, stacklevel=3)
+        return step
+
+    def _save_if_due(self, step: int, prepare: Callable[[], None] = lambda: None) -> bool:
+        """Decide with the other ranks, and call `prepare` before a save."""
+        saver = self._saver
+        with self._using(), saver.deciding() as obstacles:
+            saver.termination.renew()
+            is_urgent = obstacles & (Obstacle.TERMINATED | Obstacle.MUST_WAIT)
+            if self._parts.are_accumulating() or (obstacles and not is_urgent):
+                self.step, self._has_skipped = step, True
+                return False
+            if Obstacle.TERMINATED in obstacles:
+                with saver.termination.saving():
+                    prepare()
+                    self._save(step, has_met=True)
+                    saver.ranks.together("settle", lambda: saver.history.settle() and None)
+            else:
+                prepare()
+                self._save(step, has_met=True, in_background=not is_urgent)
+        return True
+
+    def _save(
+        self,
+        step: int,
+        *,
+        pin: bool = False,
+        back_to: outlive.Set | None = None,
+        has_met: bool = False,
+        in_background: bool = False,
+    ) -> None:
+        saver = self._saver
         with self._using():
-            self._parts.refuse_within_step()
-            self._parts.warn_of_accumulation(self.name)
-            if step in self._saver.pinned and step != self.step and not pin:
+            if saver.stepping.is_within_step and not in_background:
+                message = (
+                    "the optimizer is in the middle of its step, or an exception has ended it, so "
+                    "the weights are a mix of two steps: save in the loop, after a complete step"
+                )
+                raise outlive.Invalid(message)
+            if self._parts.are_accumulating():
+                message = (
+                    f"run {self.name} keeps neither accumulated gradients nor their count, so it "
+                    "would not resume exactly from here: save only `if accelerator.sync_gradients`"
+                )
+                warnings.warn(message, stacklevel=3)
+            if step in saver.retention.pinned and step != self.step and not pin:
                 message = f"this would replace the pinned step {step}: call unpin({step}) first"
                 raise outlive.Invalid(message)
-            self._saver.history.wait()
+            saver.history.wait()
             with _signals.deferred(interrupts=False):
                 # A signal handler may have closed the run during the wait.
                 self._refuse_if_ended()
-                self._saver.save(self._parts, step, pin=pin, back_to=back_to)
-                self.step, self._has_saved = step, back_to is None
+                if not has_met:
+                    saver.meet()
+                saver.save(self._parts, step, pin=pin, back_to=back_to, in_background=in_background)
+                self.step, self._has_saved, self._has_skipped = step, back_to is None, False
 
     def _begin(self, step: int | None, *, abandon_pins: bool, is_late: bool) -> None:
         history = self._saver.history
@@ -570,10 +642,11 @@ class Run(Closing):
             return True
 
     def _as_sharer(self) -> _sharing.Sharer:
-        step = self.step if self.resumed or self._has_saved else None
+        has_moved = self._has_saved or self._has_skipped
+        step = self.step if self.resumed or has_moved else None
         saved_at = self._saver.history.saved_at
         return _sharing.Sharer(
-            self.name, self._parts, step, self._has_saved, saved_at, self._restores_random
+            self.name, self._parts, step, has_moved, saved_at, self._restores_random
         )
 
     @contextlib.contextmanager
@@ -642,13 +715,6 @@ def _as_json(values: dict[str, object]) -> bytes:
         raise TypeError(message)
 
     return json.dumps(values, default=plain).encode()
-
-
-def _unless_part(parts: dict[str, object], name: str, value: Any) -> Any:  # noqa: ANN401
-    if hasattr(value, "load_state_dict"):
-        parts[name] = value
-        return None
-    return value
 
 
 def _refuse_less(name: str, value: int | None, least: int) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import functools
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -35,25 +36,23 @@ if TYPE_CHECKING:
     from transformers import Trainer
 
 
-# Each attempt during an outage stalls the training for `retry_for`, so they get rarer, up to this
-# many steps apart. Steps are the same on all ranks, and clocks are not.
-_MAX_PAUSE_STEPS = 64
-
-
 def resume(
     trainer: Trainer,
     name: str,
     *,
-    every: int = 1,
+    every: int | None = None,
     keep_base: bool = False,
     keep_files: bool = True,
     **options: Any,  # noqa: ANN401
 ) -> str | None:
-    """Add a callback that saves `every` so many steps. Return the `resume_from_checkpoint`.
+    """Add a callback that saves the training's steps. Return the `resume_from_checkpoint`.
 
     That is None for a new run. Call it on every rank, before each `trainer.train`. The `options`
     are those of `outlive.torch.Run`, such as `step`, `keep`, `copies` and `session`. A new run may
     begin at a checkpoint of the Trainer: `resume(trainer, name) or folder`.
+
+    It saves as often as `Run.maybe_save` does, which costs at most 2 % of the time, and after
+    SIGTERM. With `every`, it saves after so many steps instead, and waits for the save before.
 
     The step at which the training ends is always saved. A run that has reached its last step, or
     that an evaluation has stopped early, trains no further unless you raise the number of steps.
@@ -62,8 +61,8 @@ def resume(
     resume over another one raises `outlive.Invalid`. If the program cannot build the same weights
     again, pass `keep_base=True`: from then on, every step of the run has all weights.
 
-    While the server is away, it warns, trains on, and tries again after 1, 2, 4 and at most 64
-    steps, as `every` allows. Only the last save raises `outlive.Unreachable`.
+    While the server is away, it warns, trains on, and saves again as soon as the server is back.
+    Only the last save raises `outlive.Unreachable`.
 
     The run keeps the model of the Trainer's best checkpoint, and a resume writes it back. Callbacks
     such as `EarlyStoppingCallback` get their exported attributes back.
@@ -80,7 +79,7 @@ def resume(
     Another `seed` gives other batches, as with the Trainer's checkpoints, and a warning.
     """
     _versions.require(transformers, _versions.TRANSFORMERS)
-    if every < 1:
+    if every is not None and every < 1:
         message = f"every is a number of steps, at least 1; it is {every}"
         raise ValueError(message)
     _check_is_replicated(trainer)
@@ -130,7 +129,7 @@ class _Callback(TrainerCallback):
         self,
         trainer: Trainer,
         name: str,
-        every: int,
+        every: int | None,
         options: dict[str, Any],
         *,
         keep_base: bool,
@@ -144,8 +143,10 @@ class _Callback(TrainerCallback):
         self._loading = contextlib.ExitStack()
         # The Trainer's methods that `_wrap` has replaced: the original and its wrapper.
         self._wrapped: dict[str, tuple[object, object]] = {}
-        # The steps that are not saved, since an attempt has met an outage.
-        self._pause = range(0)
+        # Whether a save that waits has met an outage. Then none begins until that is over.
+        self._is_paused = False
+        # The step and the best step that were last offered to the run.
+        self._offered: tuple[int, int | None] | None = None
         self.folder = _folder.Temporary(trainer.args, name)
         self._part = part = _Trained(trainer)
         group = dist.group.WORLD if trainer.args.world_size > 1 else False
@@ -316,7 +317,7 @@ class _Callback(TrainerCallback):
 
     def _guard_folder(self, *, will_save: bool) -> None:
         """Stop a replaced job before the Trainer overwrites or rotates its successor's files."""
-        if will_save and not (self._is_closed or self._pause):
+        if will_save and not (self._is_closed or self._is_paused or self._run.is_server_away):
             # The next save reports an outage.
             with contextlib.suppress(outlive.Unreachable):
                 self._run.refuse_if_replaced()
@@ -380,23 +381,25 @@ class _Callback(TrainerCallback):
 
     def _save_if_due(self, *, has_batches: bool) -> None:
         step, added = self._trainer.state.global_step, self._part.added
-        is_due = added.has_files_of(step) or (not step % self._every and added.allows(step))
-        if not is_due or step in self._pause:
+        if self._is_paused and not self._is_closed:
+            self._is_paused = self._run.is_busy()
+        if self._is_paused or not added.allows(step):
             return
         try:
-            self._save(has_batches=has_batches)
+            if added.has_files_of(step) or (self._every and not step % self._every):
+                self._save(has_batches=has_batches)
+            elif not self._every:
+                self._offer(has_batches=has_batches)
         except outlive.Unreachable as error:
             # The program cannot catch this and train on, as it can in a loop of its own.
             if self._run.has_lost_rank:
                 raise
-            self._pause = range(step, step + min(2 * len(self._pause) or 1, _MAX_PAUSE_STEPS))
+            self._is_paused = True
             message = (
                 f"run {self._run.name} has not saved step {step}, and trains on without saves "
                 f"until the server is back: {error}"
             )
             warnings.warn(message, stacklevel=2)
-        else:
-            self._pause = range(0)
 
     def _save_last(self) -> None:
         state = self._trainer.state
@@ -408,17 +411,32 @@ class _Callback(TrainerCallback):
             self._save()
 
     def _save(self, *, has_batches: bool = False) -> None:
-        step = self._trainer.state.global_step
+        if (place := self._new_place()) is not None:
+            self._prepare_save(has_batches=has_batches)
+            self._run.save(place[0])
+            self._step, self._best_step = place
+
+    def _offer(self, *, has_batches: bool) -> None:
+        """Save if that is due. Of the events between two steps, only the first one counts."""
+        if (place := self._new_place()) is None or place == self._offered:
+            return
+        self._offered = place
+        prepare = functools.partial(self._prepare_save, has_batches=has_batches)
+        if self._run.save_if_due(place[0], prepare):
+            self._step, self._best_step = place
+
+    def _new_place(self) -> tuple[int, int | None] | None:
+        """Return the step and the best step, if the run lacks them and can save them now."""
         # An evaluation after an interruption may find a better model, and delete the former best.
-        best = self._trainer.state.best_global_step
+        step, best = self._trainer.state.global_step, self._trainer.state.best_global_step
         is_new = step > self._step or best != self._best_step
         # Half a step of accumulated gradients has changed buffers and random numbers.
-        if is_new and not (self._is_closed or self._is_within_step):
-            self._trainer.store_flos()
-            self._part.has_batches = has_batches
-            self._best.store()
-            self._run.save(step)
-            self._step, self._best_step = step, best
+        return (step, best) if is_new and not (self._is_closed or self._is_within_step) else None
+
+    def _prepare_save(self, *, has_batches: bool) -> None:
+        self._trainer.store_flos()
+        self._part.has_batches = has_batches
+        self._best.store()
 
     def _drop_loaded(self) -> None:
         self._run.parts.loaded.clear()

@@ -15,7 +15,7 @@ import outlive.testing
 
 EXAMPLES = Path(__file__).parent.parent / "examples"
 KILLED_AFTER = 5
-# A save begins when the one before is committed, and Lightning saves after three steps.
+# Lightning saves after three steps. The others skip as they must, and save on SIGTERM.
 SURELY_SAVED = 3
 
 
@@ -49,6 +49,9 @@ def run(script, ranks, name, folder, context, *, kill=False):  # noqa: PLR0913
         for line in processes[0].stdout:
             lines.append(line.strip())
             if kill and lines[-1] == f"step {KILLED_AFTER}":
+                if "lightning" not in script[0]:
+                    processes[0].terminate()
+                    processes[0].wait()
                 return lines
         assert not kill, lines
         assert [process.wait() for process in processes] == [0] * ranks

@@ -30,6 +30,7 @@ import outlive.torch
 import outlive.weights
 from outlive._run import _attendance, _ranks
 from outlive._run._history import History
+from outlive._run._pace import Pace
 
 SCENARIO, NAME, FOLDER = sys.argv[1:]
 JOBS = itertools.count()
@@ -136,6 +137,43 @@ def killed():
     assert job(train, NAME, 2, (1, 3), 2) == [1, -signal.SIGKILL]
     assert job(train, NAME, 2) == [0, 0]
     assert result(NAME) == expected
+
+
+def train_paced(rank, due, signalled):
+    """Each rank finds other steps due. Only one gets SIGTERM."""
+    own, now, saved = parts(rank), [0], []
+    Pace.is_due = lambda *_: now[0] in due[rank]
+    with outlive.torch.Run(NAME, keep=9, **own) as run:
+        for now[0] in range(run.step + 1, 21):
+            own["model"](torch.ones(8)).sum().backward()
+            if (rank, now[0]) == signalled:
+                signal.raise_signal(signal.SIGTERM)
+            saved += [now[0]] * run.maybe_save(now[0], last=20)
+            run._saver.history.wait()  # noqa: SLF001
+    assert saved == run.steps[-len(saved) :]
+
+
+def run_ahead(rank, has_voted):
+    Pace.is_due = lambda *_: False
+    with outlive.torch.Run(f"{NAME}-ahead", **parts(rank)) as run:
+        assert rank == 0 or has_voted.wait(300)
+        assert not run.maybe_save(1, last=None)
+        has_voted.set()
+        with pytest.raises(outlive.Invalid, match="the same calls"):
+            if rank:
+                run.save(2)
+            else:
+                run.maybe_save(2, last=None)
+                run.maybe_save(3, last=None)
+
+
+def paced():
+    due = [{2, 4, 6, 16}, {4, 5, 6, 8, 16}]
+    assert job(train_paced, due, (1, 11)) == [1, -signal.SIGTERM]
+    assert outlive.torch.steps(NAME) == [5, 7, 12]
+    assert job(train_paced, due, None) == [0, 0]
+    assert outlive.torch.steps(NAME) == [5, 7, 12, 17, 20]
+    assert job(run_ahead, multiprocessing.Event()) == [0, 0]
 
 
 def far_ahead(rank, begins):
@@ -484,7 +522,7 @@ def export():
         torch.manual_seed(rank)
         if rank:
             die_at(3)
-        trainer.train(outlive.transformers.resume(trainer, NAME))
+        trainer.train(outlive.transformers.resume(trainer, NAME, every=1))
 
     assert job(fit)[1] == -signal.SIGKILL
     for asked, step in ((1, 1), (None, 2)):
@@ -577,6 +615,7 @@ torch.optim.AdamW([torch.nn.Parameter(torch.ones(1))])
 SCENARIOS = {
     "faults": faults,
     "ahead": ahead,
+    "paced": paced,
     "alone": alone,
     "latecomers": latecomers,
     "misfits": misfits,

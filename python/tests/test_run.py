@@ -114,8 +114,10 @@ def test_the_time_in_the_run_is_counted(session, name, monkeypatch):
 
 
 def test_what_cannot_be_kept_is_refused_before_there_is_a_region(session, name):
-    with pytest.raises(TypeError, match=r"loader\.value is a builtin_function"):
-        begin(session, name, loader=Value(open))
+    scheduler = torch.optim.lr_scheduler.StepLR(torch.optim.SGD([torch.ones(1)]), 3)
+    scheduler.log = open
+    with pytest.raises(TypeError, match=r"scheduler\.log is a builtin_function"):
+        begin(session, name, scheduler=scheduler)
     with pytest.raises(TypeError, match="epoch is a int"):
         begin(session, name, epoch=3)
     with pytest.raises(ValueError, match="keep must be at least 1"):
@@ -123,6 +125,12 @@ def test_what_cannot_be_kept_is_refused_before_there_is_a_region(session, name):
     with pytest.raises(ValueError, match="at most 63 steps"):
         begin(session, name, keep=100)
     assert name not in [region.name for region in session.regions()]
+
+
+def test_what_a_part_of_the_program_cannot_keep_is_refused_by_the_first_save(session, name):
+    run, _ = begin(session, name, loader=Value(open))
+    with run, pytest.raises(TypeError, match=r"loader\.value is a builtin_function"):
+        run.maybe_save(1, last=None)
 
 
 def test_all_random_numbers_go_on(session, name):
@@ -143,10 +151,15 @@ def test_all_random_numbers_go_on(session, name):
     assert draw(second) == expected
 
 
-def test_a_part_may_have_the_name_of_an_option(session, name):
-    with outlive.torch.Run(name, session=session, step=Value(7), group=Value(8)) as run:
+def test_a_module_may_have_an_attribute_max_norm(session, name):
+    model = torch.nn.Sequential(torch.nn.Linear(2, 1))
+    model.max_norm = 1.0
+    optimizer = torch.optim.SGD(model.parameters())
+    with outlive.torch.Run(
+        name, session=session, model=model, optimizer=optimizer, lend=True
+    ) as run:
         run.save(1)
-    assert saved(session, name, "step") == {"value": 7}
+    assert equal(saved(session, name), model.state_dict())
 
 
 def test_accelerates_optimizer_and_its_scaler_are_saved(session, name):

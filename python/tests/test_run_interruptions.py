@@ -34,7 +34,7 @@ def test_a_cell_that_runs_again_continues_and_frees_the_old_run(session, name, l
         optimizer.step()
         run.save(step + 1)
         runs.append(run)
-    assert len(optimizer._optimizer_step_pre_hooks) == lend  # noqa: SLF001
+    assert len(optimizer._optimizer_step_pre_hooks) == 1  # noqa: SLF001
     alive = weakref.ref(model)
     del model, optimizer, run, runs[-1]
     gc.collect()

@@ -12,10 +12,10 @@ import outlive
 torch = pytest.importorskip("torch")
 
 import outlive.torch  # noqa: E402
-from outlive import _room  # noqa: E402
+from outlive import _room, _steps  # noqa: E402
+from outlive._run._attendance import Attendance  # noqa: E402
 from outlive._run._history import History  # noqa: E402
 from outlive._run._ranks import Ranks  # noqa: E402
-from outlive._run._saver import Saver  # noqa: E402
 
 # How far a rank's save has come when its job is killed.
 FATES = ["not begun", "torn", "committed"]
@@ -55,7 +55,7 @@ def job(session, name, monkeypatch):
         token = secrets.token_hex(8)
 
         def main(rank):
-            own.joined = Thread(rank, outcomes, barrier), token
+            own.joined = Attendance(Thread(rank, outcomes, barrier), token)
             # Without other saves, the last one is that with which the run goes back.
             own.fate = "committed" if saves else fates[rank]
             model = torch.nn.Linear(1, 1)
@@ -123,9 +123,8 @@ def test_a_region_without_a_spare_slot_goes_on(job, session, name, monkeypatch, 
         raise outlive.Full
 
     with monkeypatch.context() as patched:
-        patched.setattr(
-            Saver, "_spare_slots", property(lambda _: 0, lambda *_: None), raising=False
-        )
+        plan = _steps.plan
+        patched.setattr(_steps, "plan", lambda *a, **k: plan(*a, **k)._replace(spare_slots=0))
         job(34, ["committed", "not begun"])
     assert session.describe(name).slots == 5
     if is_full:

@@ -42,6 +42,10 @@ def test_a_rank_that_was_a_save_ahead_has_a_slot_for_the_next(play):
     play("ahead")
 
 
+def test_ranks_agree_on_the_steps_that_are_due_without_waiting_for_each_other(play):
+    play("paced")
+
+
 def test_the_ranks_of_a_sharded_model_publish_its_whole_weights(play):
     play("published")
 

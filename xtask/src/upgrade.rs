@@ -23,6 +23,9 @@ const COMMIT: &str = "8794acb7";
 const FOLDER: &str = "target/previous-release";
 /// The upgrade step for its examples, for `sed`: the types of a state derive `PartialEq`.
 const UPGRADE_STEP: &str = "/derive(.*Serialize/{/PartialEq/!s/derive(/derive(PartialEq, /}";
+/// The upgrade step for its Python tests, for `sed`: a Trainer saves each step only with `every=1`.
+const PYTHON_UPGRADE_STEP: &str = "$a import functools; outlive.transformers.resume = \
+    functools.partial(outlive.transformers.resume, every=1)";
 /// Its Python tests that expect a wrong result or look at internals, each with what has changed.
 const INTENDED_DIFFERENCES: &[&str] = &[
     // They expect the refusal of values that JSON changed, which are now kept.
@@ -39,6 +42,14 @@ const INTENDED_DIFFERENCES: &[&str] = &[
     "tests/test_torch.py::test_a_read_waits_its_turn_when_regions_are_opened_too_fast",
     // It takes each staged part for an array of numpy.
     "tests/test_staging.py::test_only_what_the_caller_names_is_lent",
+    // They replace or count private parts of a run.
+    "tests/test_run_interruptions.py::test_a_cell_that_runs_again_continues_and_frees_the_old_run",
+    "tests/test_run_kills.py",
+    // No part has an option's name, and only a save calls a `state_dict` of the program.
+    "tests/test_run.py::test_a_part_may_have_the_name_of_an_option",
+    "tests/test_run.py::test_what_cannot_be_kept_is_refused_before_there_is_a_region",
+    // It counts the attempts during an outage, which a thread now makes.
+    "tests/trainer/test_resume.py::test_an_outage_does_not_end_the_training",
 ];
 
 pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
@@ -56,6 +67,12 @@ pub(crate) fn verify(summary: &mut Summary) -> Result<(), Failure> {
         test_runner::run(Tier::Upgrade, summary)
     })?;
     step::run_if_possible("Python: the tests of the previous release", || {
+        let fixtures = folder.join("python/tests/trainer/conftest.py");
+        shown(
+            Command::new("sed")
+                .args(["-i", PYTHON_UPGRADE_STEP])
+                .arg(fixtures),
+        )?;
         python::test_from(&folder, INTENDED_DIFFERENCES)
     })
 }

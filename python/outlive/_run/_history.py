@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import outlive
 from outlive import _contents, _room, _steps
 from outlive._run import _signals
+from outlive._run._background import Background
 from outlive._state import _filling
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
     from outlive._state._staging import Staged
     from outlive._steps import Kept
@@ -29,7 +30,6 @@ _SLICE_SECONDS = 0.05
 class _Saving(NamedTuple):
     step: int
     is_pinned: bool
-    staged: Staged
     commit: Any
 
 
@@ -57,6 +57,11 @@ class History:
         """The sequence of the newest snapshot at the last `kept`. No save overwrites that one."""
         self.saved_at = 0.0
         """The time of that snapshot."""
+        self.background = Background()
+        """While it works, other threads only `wait`."""
+        self.listed: list[Kept] | None = None
+        """The steps that the last `survey` has found, until a save takes them."""
+        self._survey_error: Exception | None = None
         self._session = session
         self._job = job
         self._copies = copies
@@ -67,9 +72,9 @@ class History:
         # A state that `outlive.torch.load` returned and `save` stored has no label. By its time.
         self._imported: dict[float, int] = {}
         self._saving: _Saving | None = None
-        self._failed: tuple[_Saving, outlive.Error] | None = None
+        self._failed: tuple[_Saving, Exception] | None = None
         # The error of the last save, also after it was raised.
-        self._lost: outlive.Error | None = None
+        self._lost: Exception | None = None
         self._receipt: outlive.Receipt | None = None
 
     def look(self, *, goes_back: bool) -> Found:
@@ -169,9 +174,12 @@ class History:
 
     def refuse_if_replaced(self) -> None:
         """Raise `outlive.Fenced` if another job has the run, or had it since this one took it."""
-        self.wait()
         # The next save makes a region that is gone again.
         with contextlib.suppress(outlive.NotFound):
+            is_busy = self.background.ended is None
+            if is_busy and self._session.describe(self.name).owner == self.owner:
+                return
+            self.wait()
             self._reopen()
             info = self._session.describe(self.name)
             if info.generation > self._owned().generation and info.owner != self.owner:
@@ -243,16 +251,49 @@ class History:
         # Ctrl-C in between would leave a save that the next one does not wait for.
         with _signals.deferred(interrupts=True):
             commit = staged.begin_save(self._owned(), label=label, pin=pin)
-            self._saving, self._receipt = _Saving(step, pin, staged, commit), None
+            self._saving, self._receipt = _Saving(step, pin, commit), None
             self._lost = None
 
-    def before_change(self) -> None:
-        """Wait until lent tensors may change."""
-        if (saving := self._saving) is not None:
-            saving.staged.before_change()
+    def send_in_background(self, step: int, listed: list[Kept], send: Callable[[], None]) -> None:
+        """Let a thread call `send`, which was planned for these steps, and survey afterwards."""
+
+        def work() -> None:
+            try:
+                self.survey()
+                if self.take_survey() != listed:
+                    message = "the server has lost steps since the save was planned"
+                    raise outlive.Unreachable(message)  # noqa: TRY301
+                send()
+                self.wait()
+            except Exception as error:  # noqa: BLE001
+                self._failed = _Saving(step, is_pinned=False, commit=None), error
+                self._lost, self._receipt = error.with_traceback(None), None
+            if self._failed is None:
+                self._try_survey()
+            elif isinstance(self._failed[1], outlive.Unreachable):
+                self._survey_error = self._failed[1]
+
+        with _signals.deferred(interrupts=True):
+            self.background.start(work)
+
+    def survey_in_background(self) -> None:
+        """Let a thread wait for the last save, and survey."""
+        with _signals.deferred(interrupts=True):
+            self.background.start(self._try_survey)
+
+    @property
+    def outage(self) -> Exception | None:
+        """The error of the last work in the background, if the server was away."""
+        return self._survey_error if isinstance(self._survey_error, outlive.Unreachable) else None
+
+    @property
+    def has_lasting_error(self) -> bool:
+        """Whether `recover` would raise something else than an outage."""
+        return self._must_raise_failure() or self._survey_error is not self.outage
 
     def wait(self) -> None:
         """Wait until no save is under way, and remember its outcome. Ctrl-C does not end it."""
+        self.background.wait()
         while self._saving is not None:
             # An exception from a handler would abandon the save, or look like its outcome.
             with _signals.deferred(interrupts=True):
@@ -260,12 +301,9 @@ class History:
                     break
                 try:
                     self._receipt = saving.commit.wait(_SLICE_SECONDS)
-                except outlive.Error as error:
+                except Exception as error:  # noqa: BLE001
                     self._saving, self._failed = None, (saving, error.with_traceback(None))
                     self._lost = error
-                except Exception:
-                    self._saving = None
-                    raise
                 if self._receipt is not None:
                     self._saving = None
 
@@ -289,23 +327,31 @@ class History:
     def recover(self) -> list[Kept]:
         """Wait for the last save, be ready for the next, also after an outage, and list `kept`."""
         self.wait()
-        failed = self._failed
-        # The next save makes up for one that an outage has ended, unless that one was to stay.
-        if failed and (failed[0].is_pinned or not isinstance(failed[1], outlive.Unreachable)):
+        if self._must_raise_failure():
             self.settle()
-        region = self._owned()
+        self.survey()
+        return self.take_survey()
+
+    def survey(self) -> None:
+        """Be ready for a save, also after an outage, and set `listed`."""
+        region, self.listed, self._survey_error = self._owned(), None, None
         try:
             self._reopen()
             # An owner that is still reconnecting does not know yet that its region is gone.
-            kept = self.kept()
+            self.listed = self.kept()
         except outlive.NotFound:
             self._begin_anew(region)
-            kept = []
+            self.listed = []
+
+    def take_survey(self) -> list[Kept]:
+        """Return `listed` for a save, which makes up for a lost one. It calls no server."""
+        listed, self.listed = self.listed, None
+        assert listed is not None  # noqa: S101
         try:
             self.warn_of_failure()
         finally:
             self._failed = None
-        return kept
+        return listed
 
     def note(self, text: bytes) -> None:
         """Add a note to the last step."""
@@ -326,6 +372,20 @@ class History:
                     self.settle()
                     # An idle owner still has the error of an outage that may be over.
                     region.reopen()
+
+    def _must_raise_failure(self) -> bool:
+        # The next save makes up for one that an outage has ended, unless that one was to stay.
+        failed = self._failed
+        return failed is not None and (
+            failed[0].is_pinned or not isinstance(failed[1], outlive.Unreachable)
+        )
+
+    def _try_survey(self) -> None:
+        try:
+            self.wait()
+            self.survey()
+        except Exception as error:  # noqa: BLE001
+            self._survey_error = error.with_traceback(None)
 
     def _reopen(self) -> None:
         region = self._owned()

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dis
-import inspect
 import random
 import warnings
 from typing import TYPE_CHECKING, Any
@@ -22,7 +20,6 @@ if TYPE_CHECKING:
 GENERATORS = (torch.Generator, np.random.RandomState, np.random.Generator, random.Random)
 # Where `state_dict()` is known to change nothing.
 _READING_MODULES = ("torch.nn.", "torch.optim.", "torch.amp.", "accelerate.optimizer", "outlive.")
-_CHANGING_OPCODES = ("CALL", "STORE", "DELETE")
 # Where a part that is no module is known to hold no weights, and no scheduler unless it is one.
 _PLAIN_MODULES = ("torch.optim.", "torch.amp.", "torchdata.", "accelerate.optimizer", __name__)
 
@@ -91,15 +88,10 @@ class Parts:
                 )
                 warnings.warn(message, stacklevel=3)
 
-    def warn_of_accumulation(self, name: str) -> None:
-        """Warn if accelerate has gradients that no step has applied yet."""
+    def are_accumulating(self) -> bool:
+        """Tell whether accelerate has gradients that no step has applied yet."""
         states = (getattr(part, "gradient_state", None) for part in self._parts.values())
-        if not all(getattr(state, "sync_gradients", True) for state in states):
-            message = (
-                f"run {name} keeps neither accumulated gradients nor their count, so it would not "
-                "resume exactly from here: save only `if accelerator.sync_gradients`"
-            )
-            warnings.warn(message, stacklevel=4)
+        return not all(getattr(state, "sync_gradients", True) for state in states)
 
     def trains(self) -> bool:
         """Tell whether an optimizer is known to be among the parts."""
@@ -170,14 +162,16 @@ class Parts:
                 found.append(inner)
         return found
 
-    def lendable(self) -> Callable[[torch.Tensor], bool]:
-        """Tell which tensors normally change only in the step of an optimizer."""
+    def lendable(self, optimizers: list[torch.optim.Optimizer]) -> Callable[[torch.Tensor], bool]:
+        """Tell which tensors normally change only in the step of one of these optimizers."""
         # An embedding with `max_norm` changes its weights in the forward pass.
         normed = {
-            id(module.weight) for module in self._modules() if getattr(module, "max_norm", None)
+            id(module.weight)
+            for module in self._modules()
+            if isinstance(module, (torch.nn.Embedding, torch.nn.EmbeddingBag)) and module.max_norm
         }
         tensors: list[object] = []
-        for optimizer in self.optimizers():
+        for optimizer in optimizers:
             for group in optimizer.param_groups:
                 tensors += [weight for weight in group["params"] if id(weight) not in normed]
             for moments in optimizer.state.values():
@@ -207,20 +201,6 @@ class Parts:
             or any(isinstance(part, _OptimizerShard) for part in self._parts.values())
         )
 
-    def refuse_within_step(self) -> None:
-        """Raise if the caller, such as a signal handler, has interrupted an optimizer's step."""
-        frame = inspect.currentframe()
-        while frame is not None:
-            if frame.f_code.co_name == "step":
-                caller = frame.f_locals.get("self")
-                if any(caller is optimizer for optimizer in self.optimizers()):
-                    message = (
-                        "the optimizer is in the middle of its step, so the weights are a mix of "
-                        "two steps: let the signal handler set a flag, and save in the loop"
-                    )
-                    raise outlive.Invalid(message)
-            frame = frame.f_back
-
     def _modules(self) -> Iterator[Any]:
         for part in self._parts.values():
             if isinstance(part, torch.nn.Module):
@@ -237,14 +217,7 @@ class Parts:
 
 
 def _only_reads(part: Any) -> bool:  # noqa: ANN401
-    """Tell whether its `state_dict` is a known one, or neither calls nor assigns anything."""
-    method = part.state_dict
-    if (getattr(method, "__module__", None) or "").startswith(_READING_MODULES):
-        return True
-    code = getattr(method, "__code__", None)
-    return code is not None and not any(
-        at.opname.startswith(_CHANGING_OPCODES) for at in dis.get_instructions(code)
-    )
+    return (getattr(part.state_dict, "__module__", None) or "").startswith(_READING_MODULES)
 
 
 def _own_tensors(module: torch.nn.Module) -> list[torch.Tensor]:

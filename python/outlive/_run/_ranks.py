@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import functools
+import operator
 import pickle
 import threading
 import warnings
@@ -60,6 +62,8 @@ class Ranks:
         self.has_lost_one = False
         """Whether a rank has ended or was silent. Unlike an outage, that does not pass."""
         self._group: Any = None
+        # The collective that is under way, and the tensors that it fills.
+        self._votes: tuple[Any, list[torch.Tensor]] | None = None
         self._patience = _PATIENCE
         if len(members) <= 1:
             return
@@ -99,32 +103,65 @@ class Ranks:
                 raise outlive.Invalid(message)
         return [result for _, result, _ in outcomes]
 
+    def vote(self, flags: int) -> None:
+        """Send flags to all ranks, without waiting for them."""
+        # Negative, so that a rank which is in another call does not take it for a size.
+        self._votes = self._begin_gather(torch.tensor([~int(flags)], device="cpu"))
+
+    def count_votes(self) -> int | None:
+        """Return the flags that any rank has set in its last vote, the first time."""
+        votes, self._votes = self._votes, None
+        if votes is None:
+            return None
+        found = self._await(lambda: [~int(it) for it in _end_gather(*votes)], votes[0])
+        _refuse_negative(found)
+        return functools.reduce(operator.or_, found)
+
     def close(self) -> None:
         """Leave. A rank that waits for this one gets an error."""
-        self._group = None
+        self._group = self._votes = None
 
     def _gather(self, outcome: object) -> list[Any]:
+        outcomes = self._await(lambda: self._gather_bytes(pickle.dumps(outcome)))
+        # They come from ranks of this job, as in torch's own `all_gather_object`.
+        return [pickle.loads(outcome) for outcome in outcomes]  # noqa: S301
+
+    def _await(self, wait: Callable[[], _T], work: Any = None) -> _T:  # noqa: ANN401
+        # The explanation needs a thread, which is too slow for each step.
+        is_done = work is not None and work.is_completed()
+        advice = "each must make this call too"
         try:
-            with explained("each must make this call too", self._patience):
-                outcomes = self._gather_bytes(pickle.dumps(outcome))
+            with contextlib.nullcontext() if is_done else explained(advice, self._patience):
+                return wait()
         except RuntimeError as error:
             self.has_lost_one = True
             message = f"another rank has ended or is silent: start all ranks again ({error})"
-        else:
-            # They come from ranks of this job, as in torch's own `all_gather_object`.
-            return [pickle.loads(outcome) for outcome in outcomes]  # noqa: S301
         # Not chained: the traceback would keep the group's connections open.
         raise outlive.Unreachable(message)
 
     def _gather_bytes(self, own: bytes) -> list[bytes]:
         def gather(tensor: torch.Tensor) -> list[torch.Tensor]:
-            gathered = [torch.empty_like(tensor) for _ in range(self.count)]
-            self._group.allgather([gathered], [tensor]).wait()
-            return gathered
+            return _end_gather(*self._begin_gather(tensor))
 
         sizes = [int(size) for size in gather(torch.tensor([len(own)], device="cpu"))]
+        _refuse_negative(sizes)
         padded = torch.frombuffer(bytearray(own.ljust(max(sizes))), dtype=torch.uint8)
         return [bytes(it[:size].tolist()) for it, size in zip(gather(padded), sizes, strict=True)]
+
+    def _begin_gather(self, tensor: torch.Tensor) -> tuple[Any, list[torch.Tensor]]:
+        gathered = [torch.empty_like(tensor) for _ in range(self.count)]
+        return self._group.allgather([gathered], [tensor]), gathered
+
+
+def _end_gather(work: Any, gathered: list[torch.Tensor]) -> list[torch.Tensor]:  # noqa: ANN401
+    work.wait()
+    return gathered
+
+
+def _refuse_negative(numbers: list[int]) -> None:
+    if min(numbers) < 0:
+        message = "only some ranks called maybe_save: all ranks must make the same calls"
+        raise outlive.Invalid(message)
 
 
 def _own_group(members: Sequence[int], rank: int, patience: timedelta) -> object:

@@ -21,7 +21,7 @@ class _Taken:
 _taken: weakref.WeakValueDictionary[tuple[int, int], _Taken] = weakref.WeakValueDictionary()
 
 
-def briefly(tensor: torch.Tensor) -> Memory:
+def borrow_bytes(tensor: torch.Tensor) -> Memory:
     """View the bytes of a flat tensor that is not empty, while its user waits."""
     storage, address, length = tensor.untyped_storage(), tensor.data_ptr(), tensor.nbytes
     begin = storage.data_ptr()
@@ -31,14 +31,14 @@ def briefly(tensor: torch.Tensor) -> Memory:
     return Memory(address, length, storage)
 
 
-def can_last(tensor: torch.Tensor) -> bool:
-    """Tell whether `lasting` can view a tensor."""
+def can_own(tensor: torch.Tensor) -> bool:
+    """Tell whether `own_bytes` can view a tensor."""
     storage = tensor.untyped_storage()
     # Older versions of torch cannot swap, and a shared storage would forget that it is shared.
     return hasattr(storage, "_swap_data_ptr_") and not storage.is_shared()
 
 
-def lasting(tensor: torch.Tensor) -> Any:  # noqa: ANN401
+def own_bytes(tensor: torch.Tensor) -> Any:  # noqa: ANN401
     """View a flat tensor's bytes, whatever happens to its storage later.
 
     `share_memory_` frees a storage's memory, whoever refers to the storage. So the memory gets an

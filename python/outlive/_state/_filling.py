@@ -129,11 +129,11 @@ def fill(
         if not isinstance(source, Stored) or source.offset in ranges or not tensor.numel():
             copied.append((source, tensor))
         elif at not in overlapping and _memory.is_flat(tensor) and tensor.dtype == source.dtype:
-            ranges[source.offset] = _exposing.briefly(tensor)
+            ranges[source.offset] = _exposing.borrow_bytes(tensor)
             direct.append(tensor)
         elif tensor.nbytes < SMALL_BYTES:
             values = _empty(source)
-            ranges[source.offset] = _exposing.briefly(values)
+            ranges[source.offset] = _exposing.borrow_bytes(values)
             copied.append((values, tensor))
         else:
             copied.append((source, tensor))
@@ -170,7 +170,7 @@ def _read_tensors(
 ) -> list[torch.Tensor]:
     tensors = [_empty(stored) for stored in entries]
     pairs = zip(entries, tensors, strict=True)
-    if ranges := [(at.offset, _exposing.briefly(it)) for at, it in pairs if it.numel()]:
+    if ranges := [(at.offset, _exposing.borrow_bytes(it)) for at, it in pairs if it.numel()]:
         reader.load_into(sequence, *ranges)
     return tensors
 

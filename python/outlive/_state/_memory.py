@@ -206,7 +206,7 @@ def raw(tensor: torch.Tensor) -> Any:  # noqa: ANN401
         return b""
     if not is_flat(tensor):
         tensor = bits(tensor.detach().resolve_conj().resolve_neg()).cpu().contiguous()
-    return as_bytes(_exposing.briefly(tensor))
+    return as_bytes(_exposing.borrow_bytes(tensor))
 
 
 def is_flat(tensor: torch.Tensor) -> bool:

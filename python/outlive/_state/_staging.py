@@ -124,12 +124,12 @@ class Staging:
             tensor = entry.origin
             is_small = 0 < entry.nbytes < _memory.SMALL_BYTES
             if is_small and tensor is not None and self._is_flat_on_host(tensor):
-                parts[at] = _exposing.briefly(tensor)
+                parts[at] = _exposing.borrow_bytes(tensor)
             elif tensor is None or lend is None or not _can_lend(tensor) or not lend(tensor):
                 parts[at] = self._copy(entry.data, staged)
             elif self._lane_of(tensor) is not None:
                 later.append((at, entry.name, tensor))
-            elif _memory.is_flat(tensor) and _exposing.can_last(tensor):
+            elif _memory.is_flat(tensor) and _exposing.can_own(tensor):
                 key = tensor.data_ptr(), entry.nbytes
                 lent = self._lent[key] = _lend(tensor, known.get(key))
                 parts[at] = lent.memory
@@ -236,6 +236,16 @@ class Staged:
         self._changed: str | None = None
         self._lock = threading.Lock()
         self._saving: Saving | None = None
+
+    @property
+    def has_host_loans(self) -> bool:
+        """Whether `before_change` waits for the save."""
+        return bool(self._host_loans)
+
+    @property
+    def has_loans(self) -> bool:
+        """Whether a change needs `before_change`."""
+        return bool(self._host_loans or self._device_loans)
 
     def begin_save(self, region: outlive.Region, *, label: str = "", pin: bool = False) -> Saving:
         """Begin to save the state in a region, whose other calls must wait for that save."""
@@ -409,7 +419,7 @@ def _lend(tensor: torch.Tensor, known: _Lent | None) -> _Lent:
     # Another storage may have got the address, and the old views would not keep that one alive.
     if known is not None and known.storage is storage:
         return known
-    memory = _exposing.lasting(tensor)
+    memory = _exposing.own_bytes(tensor)
     words = memory[: len(memory) // 8 * 8].view(np.uint64)
     return _Lent(memory, words[:: len(words) // _SAMPLES], storage)
 

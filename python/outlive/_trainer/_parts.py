@@ -10,6 +10,7 @@ from torch.utils.data import Sampler
 
 import outlive.torch
 from outlive._run import _loaders, _parts
+from outlive._run._saver import Obstacle
 from outlive._state import _image
 
 if TYPE_CHECKING:
@@ -28,6 +29,23 @@ class TrainerRun(outlive.torch.Run):
     @property
     def has_lost_rank(self) -> bool:
         return self._saver.ranks.has_lost_one
+
+    @property
+    def is_server_away(self) -> bool:
+        """Whether this rank has met an outage, and has not reached the server since."""
+        return self._saver.is_server_away
+
+    def save_if_due(self, step: int, prepare: Callable[[], None]) -> bool:
+        """As `maybe_save`. Only a save calls `prepare`."""
+        return self._save_if_due(step, prepare)
+
+    def is_busy(self) -> bool:
+        """Tell all ranks alike whether a save would wait, without waiting for the server."""
+        with self._using(), self._saver.deciding() as obstacles:
+            return obstacles == Obstacle.BUSY
+
+    def _warn_of_skipped_end(self) -> None:
+        """Say nothing: the callback saves the last step wherever a job can go on from it."""
 
     def together(self, call: str, act: Callable[[], _T]) -> list[_T]:
         """Return what `act` returns on each rank. If it raises on one, raise on all."""

@@ -41,6 +41,8 @@ def make(tmp_path):
 @pytest.fixture
 def train(session, name):
     def train(trainer, **options):
+        # A test chooses the saved step by its crash, unless it asks for the default with None.
+        options = {"every": 1, **options}
         folder = outlive.transformers.resume(trainer, name, session=session, **options)
         try:
             trainer.train(resume_from_checkpoint=folder)

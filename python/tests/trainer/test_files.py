@@ -125,7 +125,7 @@ def test_a_callbacks_file_may_have_any_name(make, train, session, name, tmp_path
         train(make(Notes(), Crash(4), **EVERY_SECOND))
     shutil.rmtree(tmp_path / "output")
     trainer = make(Notes(), **EVERY_SECOND)
-    folder = outlive.transformers.resume(trainer, name, session=session)
+    folder = outlive.transformers.resume(trainer, name, session=session, every=1)
     assert Path(folder, file).read_text() == '{"own": 1}'
     trainer.train(folder)
 

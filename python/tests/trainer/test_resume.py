@@ -12,6 +12,7 @@ import outlive
 import outlive.torch
 import outlive.transformers
 from outlive._run._history import History
+from outlive._run._pace import Pace
 
 from .support import STEPS, Average, Crash, assert_same
 
@@ -237,7 +238,9 @@ def test_the_events_that_a_restart_repeats_reset_no_part(make, session, name, is
 
         trainer.get_batch_samples, folder = counting, None
         if saves:
-            folder = outlive.transformers.resume(trainer, name, session=session, average=average)
+            folder = outlive.transformers.resume(
+                trainer, name, session=session, every=1, average=average
+            )
         if is_added_later:
             trainer.add_callback(average)
         trainer.train(folder)
@@ -268,28 +271,53 @@ def test_a_part_that_the_trainer_would_replace_is_refused(make, train):
 
 
 def away(monkeypatch, trainer, steps, error=outlive.Unreachable):
-    """Let the saves of these steps fail. Return the list of all steps that are tried."""
-    recover, tried = History.recover, []
+    """Let the server be away in these steps. Return those in which the training waits for it."""
+    survey, waited = History.survey, []
 
     def instead(history):
-        tried.append(trainer.state.global_step)
-        if tried[-1] in steps:
+        step = trainer.state.global_step
+        if step in steps and not history.background.is_current:
+            waited.append(step)
+        if step in steps:
             raise error
-        return recover(history)
+        survey(history)
 
-    monkeypatch.setattr(History, "recover", instead)
-    return tried
+    class Slow(transformers.TrainerCallback):
+        def on_step_begin(self, *_, **__):
+            for run in list(outlive.torch._RUNS.values()):  # noqa: SLF001
+                run._saver.history.wait()  # noqa: SLF001
+
+    monkeypatch.setattr(History, "survey", instead)
+    monkeypatch.setattr(Pace, "is_due", lambda *_: True)
+    trainer.add_callback(Slow())
+    return waited
 
 
-def test_an_outage_does_not_end_the_training(make, train, monkeypatch):
+@pytest.mark.parametrize(("every", "waits"), [(None, []), (1, [2])])
+def test_an_outage_does_not_end_the_training(make, train, session, name, monkeypatch, every, waits):  # noqa: PLR0913, PLR0917
+    expected = make()
+    expected.train()
+    trainer = make(Crash(8))
+    waited = away(monkeypatch, trainer, range(2, 5))
+    with pytest.warns(UserWarning, match="without saves"), pytest.raises(InterruptedError):
+        train(trainer, every=every)
+    assert waited == waits
+    steps = outlive.torch.steps(name, session=session)
+    assert steps[-1] == 7
+    assert not {2, 3, 4}.intersection(steps)
+    assert_same(train(make()), expected)
+
+
+def test_by_default_it_skips_the_steps_that_are_not_due(make, train, session, name, monkeypatch):
+    monkeypatch.setattr(Pace, "is_due", lambda *_: trainer.state.global_step == 4)
     expected = make()
     expected.train()
     trainer = make(Crash(7))
-    tried = away(monkeypatch, trainer, range(2, 5))
-    with pytest.warns(UserWarning, match="has not saved step"), pytest.raises(InterruptedError):
-        train(trainer)
-    assert tried == [1, 2, 3, 5, 6]
-    assert_same(train(make()), expected)
+    with pytest.raises(InterruptedError):
+        train(trainer, every=None)
+    assert outlive.torch.steps(name, session=session) == [4]
+    assert_same(train(make(), every=None), expected)
+    assert outlive.torch.steps(name, session=session) == [4, STEPS]
 
 
 @pytest.mark.parametrize(("step", "error"), [(STEPS, outlive.Unreachable), (2, outlive.Fenced)])
@@ -392,7 +420,7 @@ def test_a_step_encodes_only_the_end_of_a_long_log(make, session, name, format_l
 
     def job(*callbacks):
         trainer = make(Logs(), *callbacks)
-        trainer.train(outlive.transformers.resume(trainer, name, session=Site()))
+        trainer.train(outlive.transformers.resume(trainer, name, session=Site(), every=1))
         return trainer.state.log_history[:-1]
 
     def without_times(lines):
