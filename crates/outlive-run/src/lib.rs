@@ -81,6 +81,7 @@ pub fn run_stage_if_asked() {
         Some(stage::PROGRAM) => program::run_stage(&arguments),
         Some(stage::ENTER) => enter::run_stage(&arguments),
         Some(stage::GUARD) => service::managed::guard::run(&arguments),
+        Some(stage::ADMIT) => service::managed::admission::run(&arguments),
         Some(stage::SWEEP) => gate::sweep::run(&arguments),
         Some(stage::WRITE_BACK) => mount::write_back::run(&arguments),
         Some(stage::COVER) => cover::run(&arguments),

@@ -21,6 +21,7 @@ pub(crate) const GUARD: &str = "--outlive-run-guard";
 pub(crate) const SWEEP: &str = "--outlive-run-sweep";
 pub(crate) const WRITE_BACK: &str = "--outlive-run-write-back";
 pub(crate) const COVER: &str = "--outlive-run-cover";
+pub(crate) const ADMIT: &str = "--outlive-run-admit";
 pub(crate) const FLUSH: &str = "--outlive-run-flush";
 
 /// This executable as a stage. An upgrade may have replaced its file, so it is not started by name.

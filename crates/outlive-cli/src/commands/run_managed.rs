@@ -42,9 +42,9 @@ pub(super) struct ManagedArguments {
     /// with its other files and profiles. Its volumes move into the directory. Needs root
     #[arg(long, value_name = "FILE")]
     compose: Option<PathBuf>,
-    /// A variable of the containers, or the path of an executable, that may differ from host to
-    /// host; may be repeated
-    #[arg(long, value_name = "VARIABLE|PATH", conflicts_with = "enter")]
+    /// A variable of the containers, a key of a Compose project's services, or the path of an
+    /// executable, that may differ from host to host; may be repeated
+    #[arg(long, value_name = "VARIABLE|KEY|PATH", conflicts_with = "enter")]
     pub(super) may_differ: Vec<String>,
     /// For one start: let this host run the service although its executable, user, images or
     /// settings differ from those of the last owner, or a volume has not arrived from there

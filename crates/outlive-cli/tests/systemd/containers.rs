@@ -276,8 +276,9 @@ fn a_container_is_upgraded_on_hosts_that_have_both_run_it() {
 #[test]
 fn a_backup_host_is_ready_only_with_the_same_container() {
     let Some(site) = site_with("docker") else { return };
-    let create =
-        |options| format!("docker rm --force shop; docker create --name shop {options} redis redis-server");
+    let create = |options: &str| {
+        format!("docker rm --force shop; docker create --name shop {options} redis redis-server")
+    };
     let enable = "outlive service enable run --name shop --dir /srv/shop --container shop --may-differ NODE";
     site.on(
         'a',
@@ -296,9 +297,13 @@ fn a_backup_host_is_ready_only_with_the_same_container() {
     site.await_status("in its environment");
     assert!(site.try_on('c', "outlive switchover shop").is_err());
     site.on('b', &create("--env PASSWORD=new --env NODE=b"));
+    let hostname = site.on('a', "docker exec shop busybox hostname");
+    let named = format!("--hostname {}", hostname.trim());
+    site.await_status(&named);
+    site.on('b', &create(&format!("{named} --env PASSWORD=new --env NODE=b")));
     site.await_pair();
 
-    site.on('b', &create("--env PASSWORD=newer"));
+    site.on('b', &create(&format!("{named} --env PASSWORD=newer")));
     site.on('b', &format!("{enable} --accept-changes"));
     site.await_pair();
     site.on('c', "outlive switchover shop");

@@ -6,6 +6,7 @@
 mod boots;
 mod client;
 mod containers;
+mod engines;
 mod faults;
 mod gate;
 mod life;

@@ -2,6 +2,7 @@
 //! then most likely a client, such as `docker run`, whose server the supervisor cannot stop.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -59,6 +60,10 @@ impl Writers {
         if !is_known && (thread == 0 || (self.is_programs)(thread) != Some(false)) {
             return self.has_program_written.store(true, Ordering::Relaxed);
         }
+        // The supervisor itself records the moves of volumes.
+        if !is_known && Path::new(&format!("/proc/self/task/{thread}")).exists() {
+            return;
+        }
         let mut others = lock(&self.others);
         if is_known || others.len() < MOST_OTHERS {
             others.entry(thread).or_default().has_written = true;
@@ -103,5 +108,25 @@ impl Writers {
             found = found.or((other.looks >= LOOKS).then_some((thread, process)));
         }
         found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_supervisor_is_no_other_writer() {
+        for (thread, counts) in [
+            (std::process::id(), false),
+            (std::os::unix::process::parent_id(), true),
+        ] {
+            let writers = Writers::new(|_| Some(false));
+            let found = (0..LOOKS).map(|_| {
+                writers.note(thread);
+                writers.look(0)
+            });
+            assert_eq!(found.flatten().count() > 0, counts);
+        }
     }
 }

@@ -197,7 +197,7 @@ impl Unit {
         let mut setup = Setup {
             part: part.to_owned(),
             image_name: recorded.image_name.clone(),
-            image: Podman.image(&recorded.image_name, deadline)?.id,
+            image: Podman.image(&recorded.image_name, deadline)?.identity,
             volumes: volumes.collect(),
             ..Setup::default()
         };

@@ -13,7 +13,20 @@ grep -qw cgroup2 /proc/mounts || lacks "cgroup v2"
 for program in ip mkfs.ext4 dpkg-deb nsenter setpriv strip; do
     command -v $program > /dev/null || lacks $program
 done
-! grep -qsxF "${packages[*]}" "$debian/.complete" || exit 0
+
+# A test that needs the newest Compose is skipped without it.
+add_newest_compose() {
+    local newest=$debian/usr/local/share/newest/docker-compose folder
+    [ ! -e "$newest" ] && command -v micromamba > /dev/null || return 0
+    folder=$(mktemp -d)
+    ! micromamba create --yes --quiet --prefix "$folder/env" --channel conda-forge docker-compose ||
+        install -D "$folder/env/bin/docker-compose" "$newest"
+    rm -rf "$folder"
+}
+if grep -qsxF "${packages[*]}" "$debian/.complete"; then
+    add_newest_compose
+    exit 0
+fi
 
 command -v debootstrap > /dev/null || apt-get install --yes debootstrap || lacks debootstrap
 rm -rf --one-file-system "$debian"
@@ -33,4 +46,5 @@ rm "$debian/usr/sbin/policy-rc.d"
 rm -f "$debian"/etc/systemd/system/{multi-user,sockets,timers}.target.wants/*
 # Docker would start firewalld by asking for it.
 rm -f "$debian"/etc/systemd/system/dbus-org.fedoraproject.FirewallD1.service
+add_newest_compose
 echo "${packages[*]}" > "$debian/.complete"

@@ -8,11 +8,21 @@ use serde::Deserialize;
 use crate::error::{PeerError, Result};
 use crate::stage::{Stage, in_workspace, output, summary};
 
-/// A line of the script. Its figures are bytes a second.
+/// What the figures of a line count.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Unit {
+    BytesPerSecond,
+    Microseconds,
+    Percent,
+}
+
+/// A line of the script.
 #[derive(Deserialize)]
 struct Compared {
     case: String,
     peer: String,
+    unit: Unit,
     target: Option<f64>,
     ours: Vec<f64>,
     theirs: Vec<f64>,
@@ -34,15 +44,20 @@ fn row(line: &str) -> Result<Row> {
         peer: "bench.py",
         answer: line.to_owned(),
     })?;
-    let [ours, theirs] = [compared.ours, compared.theirs].map(|rates| {
+    let unit = match compared.unit {
+        Unit::BytesPerSecond => Counts::BytesPerSecond,
+        Unit::Microseconds => Counts::Microseconds,
+        Unit::Percent => Counts::Percent,
+    };
+    let [ours, theirs] = [compared.ours, compared.theirs].map(|figures| {
         let mut samples = Samples::default();
-        rates.into_iter().for_each(|rate| samples.push(rate));
-        summary(samples, Counts::BytesPerSecond)
+        figures.into_iter().for_each(|figure| samples.push(figure));
+        summary(samples, unit)
     });
     Ok(Row {
         group: "python",
         case: compared.case,
-        unit: Counts::BytesPerSecond,
+        unit,
         ours,
         baseline: Some((compared.peer.leak(), theirs)),
         target: compared.target.map(Target::times),

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::image::Image;
 use super::inspected::Container;
 use super::volumes::Storage;
 use crate::machine::parts::is_listed_wrongly;
@@ -22,24 +23,6 @@ pub enum Engine {
     Docker,
     /// The command `podman`, with root's containers.
     Podman,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct Image {
-    pub(crate) id: String,
-    #[serde(default)]
-    pub(crate) config: ImageConfig,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct ImageConfig {
-    pub(crate) env: Option<Vec<String>>,
-    pub(crate) entrypoint: Option<Vec<String>>,
-    pub(crate) cmd: Option<Vec<String>>,
-    pub(crate) user: Option<String>,
-    pub(crate) volumes: Option<BTreeMap<PathBuf, IgnoredAny>>,
 }
 
 /// As `volume inspect` describes it, or as Compose would create it.
@@ -202,6 +185,29 @@ impl Engine {
         let existing = Vec::from_iter(all.lines().filter(|it| names.contains(it)));
         let found: Vec<NamedVolume> = self.inspect("volume", &existing, deadline)?;
         Ok(found.iter().map(|it| (it.name.clone(), it.storage())).collect())
+    }
+
+    /// As [`inspect`](Self::inspect), but leaves out what has been removed.
+    pub(crate) fn inspect_existing<T: DeserializeOwned>(
+        self,
+        kind: &str,
+        names: &[&str],
+        deadline: Deadline<'_>,
+    ) -> Result<Vec<T>, ServiceError> {
+        match self.inspect(kind, names, deadline) {
+            Err(ServiceError::Failed(_)) if names.len() == 1 => Ok(Vec::new()),
+            Err(ServiceError::Failed(_)) => {
+                let each = names
+                    .chunks(1)
+                    .map(|it| self.inspect_existing(kind, it, deadline));
+                Ok(each
+                    .collect::<Result<Vec<_>, _>>()?
+                    .into_iter()
+                    .flatten()
+                    .collect())
+            }
+            found => found,
+        }
     }
 
     pub(crate) fn inspect<T: DeserializeOwned>(

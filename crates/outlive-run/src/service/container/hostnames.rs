@@ -1,165 +1,176 @@
-//! Gives a container the host name that it had on the last host.
+//! Gives a project's containers the host names that they had on the last host.
 //!
 //! Docker names a container's host after its id, and programs such as RabbitMQ name their files
-//! after the host. No command changes that name, and an option would make Compose take the
-//! container for outdated. So a stopped container is copied through Docker's API, with its labels.
+//! after the host. With a `hostname` in a further file, the user's next `docker compose up` would
+//! take the container for outdated, and replace it under a new name. So Compose reaches Docker
+//! through a relay, which fills that one field in, and passes all else on as it is.
 
-use std::collections::BTreeMap;
 use std::error::Error;
-use std::time::Duration;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fs, thread};
 
-use http_body_util::BodyExt;
-use hyper::Request;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper::header::CONTENT_LENGTH;
+use hyper::service::service_fn;
+use hyper::{Request, Response, client, server};
 use hyper_util::rt::TokioIo;
-use serde_json::{Value, json};
-use tokio::net::UnixStream;
+use serde_json::Value;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::oneshot;
 
 use super::engine::Engine::Docker;
 use super::inspected::Container;
-use super::volumes::Volume;
 use crate::service::ServiceError;
-use crate::service::command::{Deadline, call};
+use crate::service::command::Deadline;
 use crate::service::managed::record::Record;
 
-const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
-/// What a user can choose for a container's place in a network.
-const OF_ENDPOINT: [&str; 4] = ["Aliases", "IPAMConfig", "Links", "DriverOpts"];
+/// Whether this has the form of a name that an engine chooses: the first digits of an id.
+fn is_chosen(name: &str) -> bool {
+    name.len() == 12 && name.bytes().all(|it| it.is_ascii_hexdigit())
+}
 
-/// The name that this container should have and lacks. A name that the user has set stays.
+/// The name that this container should have and lacks. Users may give each host's another one.
 pub(crate) fn lacking<'a>(container: &Container, record: &'a Record) -> Option<&'a str> {
     let wanted = record
         .parts
         .get(&container.part)?
         .hostnames
         .get(container.name())?;
-    (container.chosen_hostname()? != wanted).then_some(wanted)
+    let own = container.hostname()?;
+    (own != wanted && (is_chosen(own) || is_chosen(wanted))).then_some(wanted)
 }
 
-/// Replaces the containers that lack their names, and the younger ones that refer to those.
-pub(crate) fn restore(
-    containers: &[Container],
+/// Calls `create` with a value for `DOCKER_HOST`, at which new containers get the record's names.
+pub(crate) fn giving<T>(
     record: &Record,
     deadline: Deadline<'_>,
-) -> Result<(), ServiceError> {
-    let mut replaced = BTreeMap::<&str, String>::new();
-    for container in containers.iter().skip_while(|it| lacking(it, record).is_none()) {
-        let described = Docker
-            .inspect::<Value>("container", &[&container.id], deadline)?
-            .pop();
-        let described = described.unwrap_or_default();
-        let before = described["HostConfig"].to_string();
-        let settings = replaced
-            .iter()
-            .fold(before.clone(), |text, (old, new)| text.replace(old, new));
-        let hostname = lacking(container, record);
-        if hostname.is_some() || settings != before {
-            let failed = |why| {
-                ServiceError::Failed(format!(
-                    "the container {} cannot get its host name: {why}",
-                    container.name()
-                ))
-            };
-            let copy = replace(container, &described, &settings, hostname, deadline).map_err(failed)?;
-            replaced.insert(&container.id, copy);
-        }
-    }
-    Ok(())
-}
-
-/// Returns the id of the copy.
-fn replace(
-    container: &Container,
-    described: &Value,
-    settings: &str,
-    hostname: Option<&str>,
-    deadline: Deadline<'_>,
-) -> Result<String, Box<dyn Error>> {
-    let mut body = described["Config"].clone();
-    body["HostConfig"] = serde_json::from_str(settings)?;
-    let network = body["HostConfig"]["NetworkMode"]
-        .as_str()
-        .unwrap_or_default()
-        .to_owned();
-    // A container in another one's network has that one's name.
-    body["Hostname"] = json!(
-        hostname
-            .or(body["Hostname"].as_str())
-            .filter(|_| !network.starts_with("container:"))
-    );
-    keep_anonymous_volumes(&mut body["HostConfig"]["Mounts"], &described["Mounts"]);
-    let networks = described["NetworkSettings"]["Networks"]
-        .as_object()
-        .into_iter()
-        .flatten();
-    let chosen = |endpoint: &Value| Value::from_iter(OF_ENDPOINT.map(|key| (key, endpoint[key].clone())));
-    let (first, further): (Vec<_>, Vec<_>) = networks
-        .map(|(name, endpoint)| (name.clone(), chosen(endpoint)))
-        .partition(|(name, _)| *name == network || (&**name, &*network) == ("bridge", "default"));
-    body["NetworkingConfig"] = json!({"EndpointsConfig": Value::from_iter(first)});
-
+    create: impl FnOnce(&str) -> Result<T, ServiceError>,
+) -> Result<T, ServiceError> {
     let host = Docker.ask(
         &["context", "inspect", "--format", "{{.Endpoints.docker.Host}}"],
         deadline,
     )?;
-    let socket = host
-        .trim()
-        .strip_prefix("unix://")
-        .ok_or("Docker is not at a Unix socket")?;
-    let interim = format!("{}-outlive", container.name());
-    // One is left only after a crash.
-    drop(call(Docker.on_containers("rm", &[&interim]), deadline));
-    let created: Value = serde_json::from_slice(&post(
-        socket,
-        &format!("/containers/create?name={interim}"),
-        &body,
-    )?)?;
-    let id = created["Id"].as_str().ok_or("Docker has named no id")?;
-    for (name, endpoint) in further {
-        post(
-            socket,
-            &format!("/networks/{name}/connect"),
-            &json!({"Container": id, "EndpointConfig": endpoint}),
-        )?;
-    }
-    call(Docker.on_containers("rm", &[&container.id]), deadline)?;
-    call(Docker.on_containers("rename", &[id, container.name()]), deadline)?;
-    Ok(id.to_owned())
-}
-
-/// Docker would make new ones for the copy.
-fn keep_anonymous_volumes(settings: &mut Value, mounts: &Value) {
-    let mut wanted = settings.as_array().cloned().unwrap_or_default();
-    for mount in mounts.as_array().into_iter().flatten() {
-        if mount["Name"].as_str().is_some_and(Volume::is_made_up) {
-            wanted.retain(|it| it["Target"] != mount["Destination"]);
-            let is_read_only = mount["RW"] == false;
-            wanted.push(json!({"Type": "volume", "Source": mount["Name"], "Target": mount["Destination"], "ReadOnly": is_read_only}));
-        }
-    }
-    *settings = wanted.into();
-}
-
-fn post(socket: &str, path: &str, body: &Value) -> Result<Vec<u8>, Box<dyn Error>> {
-    let request = Request::post(path).header("Host", "docker");
-    let request = request
-        .header("Content-Type", "application/json")
-        .body(body.to_string())?;
-    let exchange = async {
-        let stream = TokioIo::new(UnixStream::connect(socket).await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        tokio::spawn(connection);
-        let response = sender.send_request(request).await?;
-        let (is_success, answer) = (
-            response.status().is_success(),
-            response.collect().await?.to_bytes(),
-        );
-        match is_success {
-            true => Ok(answer.to_vec()),
-            false => Err(String::from_utf8_lossy(&answer).trim().into()),
-        }
+    let docker = host.trim().strip_prefix("unix://").ok_or_else(|| {
+        ServiceError::Refused(
+            "Docker must be at a Unix socket, so remove DOCKER_HOST or the context".to_owned(),
+        )
+    })?;
+    let failed = || ServiceError::io("the containers cannot get their host names");
+    // Only root can enter it, since the socket has all rights of Docker's.
+    let folder = tempfile::Builder::new()
+        .permissions(fs::Permissions::from_mode(0o700))
+        .tempdir_in("/run")
+        .map_err(failed())?;
+    let socket = folder.path().join("docker.sock");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
+    let runtime = runtime.map_err(failed())?;
+    let listener = runtime.block_on(async { UnixListener::bind(&socket) });
+    let (listener, (done, is_done)) = (listener.map_err(failed())?, oneshot::channel::<()>());
+    let relay = Arc::new(Relay {
+        docker: docker.into(),
+        record: record.clone(),
+    });
+    let serve = move || {
+        runtime.spawn(relay.serve(listener));
+        drop(runtime.block_on(is_done));
     };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(async { tokio::time::timeout(ANSWERS_WITHIN, exchange).await? })
+    thread::Builder::new()
+        .name("run-names".to_owned())
+        .spawn(serve)
+        .map_err(failed())?;
+    let created = create(&format!("unix://{}", socket.display()));
+    drop(done);
+    created
+}
+
+struct Relay {
+    docker: PathBuf,
+    record: Record,
+}
+
+impl Relay {
+    async fn serve(self: Arc<Self>, listener: UnixListener) {
+        while let Ok((stream, _)) = listener.accept().await {
+            let relay = Arc::clone(&self);
+            let pass_on = service_fn(move |request| Arc::clone(&relay).pass_on(request));
+            tokio::spawn(server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), pass_on));
+        }
+    }
+
+    async fn pass_on(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Result<Response<Incoming>, Box<dyn Error + Send + Sync>> {
+        let (mut head, body) = request.into_parts();
+        let mut body = body.collect().await?.to_bytes();
+        if head.uri.path().ends_with("/containers/create") {
+            let mut pairs = head.uri.query().unwrap_or_default().split('&');
+            let name = pairs.find_map(|it| it.strip_prefix("name="));
+            let mut settings = serde_json::from_slice(&body)?;
+            fill_in(&mut settings, name.unwrap_or_default(), &self.record);
+            body = Bytes::from(serde_json::to_vec(&settings)?);
+            head.headers.remove(CONTENT_LENGTH);
+        }
+        let stream = TokioIo::new(UnixStream::connect(&self.docker).await?);
+        let (mut sender, connection) = client::conn::http1::handshake(stream).await?;
+        tokio::spawn(connection);
+        Ok(sender
+            .send_request(Request::from_parts(head, Full::new(body)))
+            .await?)
+    }
+}
+
+/// Names the host in the settings of a new container, if Docker would choose that name.
+fn fill_in(settings: &mut Value, container: &str, record: &Record) {
+    let service = settings["Labels"]["com.docker.compose.service"].as_str();
+    let mut names = service
+        .and_then(|it| record.parts.get(it))
+        .into_iter()
+        .flat_map(|it| &it.hostnames);
+    // While Compose replaces a container, the name of the new one begins with the id of the old.
+    let replaced = container.split_once('_').map(|(_, rest)| rest);
+    let found = names.find(|(name, _)| *name == container || Some(name.as_str()) == replaced);
+    let mode = |name: &str| settings["HostConfig"][name].as_str().unwrap_or_default();
+    if let Some((_, hostname)) = found
+        && is_chosen(hostname)
+        && has_own_hostname(mode("UTSMode"), mode("NetworkMode"))
+        && settings["Hostname"].as_str().is_none_or(str::is_empty)
+    {
+        settings["Hostname"] = hostname.as_str().into();
+    }
+}
+
+/// Whether a container with these modes can be given a host name. Podman says `private`.
+pub(super) fn has_own_hostname(uts: &str, network: &str) -> bool {
+    uts == "private" || uts.is_empty() && !network.starts_with("container:")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_name_that_docker_would_choose_is_filled_in() {
+        let (mut record, chosen) = (Record::default(), "0123456789ab");
+        let names = [("shop-db-1", chosen), ("shop-db-2", "a")].map(|(a, b)| (a.into(), b.into()));
+        record.parts.entry("db".to_owned()).or_default().hostnames = names.into();
+        for (container, own, network, expected) in [
+            ("shop-db-1", "", "shop_default", chosen),
+            ("ba9876543210_shop-db-1", "", "shop_default", chosen),
+            ("shop-db-1", "given", "shop_default", "given"),
+            ("shop-db-1", "", "container:other", ""),
+            ("shop-db-2", "", "host", ""),
+            ("shop-db-3", "", "shop_default", ""),
+        ] {
+            let settings = |name| json!({"Hostname": name, "HostConfig": {"NetworkMode": network}, "Labels": {"com.docker.compose.service": "db"}});
+            let mut filled = settings(own);
+            fill_in(&mut filled, container, &record);
+            assert_eq!(filled, settings(expected), "{container}");
+        }
+    }
 }

@@ -7,6 +7,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::engine::Engine;
+use super::hostnames::has_own_hostname;
+use super::image::{Image, ImageIdentity};
 use super::volumes::{Storage, Volume};
 use crate::service::ServiceError;
 use crate::service::command::Deadline;
@@ -64,6 +66,9 @@ struct Config {
 #[serde(rename_all = "PascalCase", default)]
 struct HostConfig {
     auto_remove: bool,
+    network_mode: String,
+    #[serde(rename = "UTSMode")]
+    uts_mode: String,
     restart_policy: Option<Policy>,
     port_bindings: Option<BTreeMap<String, Option<Vec<Binding>>>>,
 }
@@ -134,10 +139,14 @@ impl Container {
             .unwrap_or_default()
     }
 
-    /// Its host name, if an engine has chosen that: the first digits of a container's id.
-    pub(crate) fn chosen_hostname(&self) -> Option<&str> {
-        let name = &*self.config.hostname;
-        (name.len() == 12 && name.bytes().all(|it| it.is_ascii_hexdigit())).then_some(name)
+    /// `None` if it shares the name of the host or of another container.
+    pub(crate) fn hostname(&self) -> Option<&str> {
+        let HostConfig {
+            uts_mode,
+            network_mode,
+            ..
+        } = &self.host_config;
+        has_own_hostname(uts_mode, network_mode).then_some(&self.config.hostname)
     }
 
     /// The paths at which it has a folder or file of the host.
@@ -197,7 +206,7 @@ impl Container {
     }
 
     /// `named` has the storage of each named volume.
-    fn setup(&self, named: &BTreeMap<String, Storage>) -> Setup {
+    fn setup(&self, named: &BTreeMap<String, Storage>, images: &[Image]) -> Setup {
         let volumes = self.volumes().map(|mount| Volume {
             is_writable: mount.is_writable,
             holder: format!("{}{}", self.part, self.label("container-number")),
@@ -212,10 +221,13 @@ impl Container {
         let words = [&self.path].into_iter().chain(self.args.iter().flatten());
         // An empty entry point is none.
         let command = Vec::from_iter(words.filter(|it| !it.is_empty()));
+        let own = ImageIdentity::of_id(&self.image);
+        let image = images.iter().find(|it| it.identity.id == own.id);
         Setup {
             part: self.part.clone(),
             image_name: self.config.image.clone(),
-            image: self.image.clone(),
+            image: image.map_or(own, |it| it.identity.clone()),
+            config_hash: self.label("config-hash").to_owned(),
             environment: variables(self.config.env.iter().flatten()),
             settings: BTreeMap::from([
                 ("command", json!(command)),
@@ -235,7 +247,9 @@ pub(crate) fn setups(
     let mounts = containers.iter().flat_map(|it| it.volumes());
     let names = Vec::from_iter(mounts.map(|it| &*it.name).filter(|it| !it.is_empty()));
     let named = engine.volumes(&names, deadline)?;
-    Ok(containers.iter().map(|it| it.setup(&named)).collect())
+    let ids = BTreeSet::from_iter(containers.iter().map(|it| &*it.image));
+    let images = engine.inspect_existing("image", &Vec::from_iter(ids), deadline)?;
+    Ok(containers.iter().map(|it| it.setup(&named, &images)).collect())
 }
 
 pub(crate) fn judge_single(mut containers: Vec<Container>) -> ServiceState {

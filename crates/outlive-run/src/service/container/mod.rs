@@ -3,6 +3,7 @@
 pub(crate) mod engine;
 pub(crate) mod events;
 pub(crate) mod hostnames;
+pub(crate) mod image;
 pub(crate) mod inspected;
 pub(crate) mod links;
 pub(crate) mod project;

@@ -1,41 +1,48 @@
 //! A project of Docker Compose.
 //!
-//! The labels of its containers say which they are, and how the user has called Compose. They also
-//! suffice to start and stop it. The files are read only by Compose, where containers are missing
-//! or outdated.
+//! The labels of its containers say which they are, and how the user has called Compose. Compose
+//! then creates, starts and stops them from the user's files.
 
+mod compose;
 mod config;
+mod declared;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::env;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use serde::{Deserialize, Serialize};
-
-use self::config::Project;
-use super::engine::{Engine, NamedVolume, decode};
+pub(crate) use self::compose::{Compose, Options};
+pub(crate) use self::declared::{Declarations, Declared};
+use super::engine::Engine;
 use super::inspected::{self, Container};
-use super::volumes::{Storage, Volume};
 use crate::machine::doubt::Newcomer;
 use crate::service::ServiceError;
 use crate::service::command::{Deadline, call};
-use crate::service::managed::record::{Record, Setup};
+use crate::service::managed::record::Record;
 use crate::service::managed::{Manager, ServiceState};
-
-/// The files that Compose looks for by itself, in this order.
-const USUAL_FILES: [&str; 4] = [
-    "compose.yaml",
-    "compose.yml",
-    "docker-compose.yml",
-    "docker-compose.yaml",
-];
 
 /// Has `docker ps` print the files from which a container was created.
 const FILES_LABEL: &str = r#"{{.Label "com.docker.compose.project.config_files"}}"#;
 
 /// The project that uses this file.
 pub(crate) struct ComposeFile(pub(crate) PathBuf);
+
+impl ComposeFile {
+    /// Compose as it was called for the youngest of these containers.
+    fn as_called_for(&self, containers: &[Container]) -> Option<Compose> {
+        let (file, options) = (self.0.clone(), Options::of(containers.last()?, &self.0));
+        Some(Compose { file, options })
+    }
+
+    /// If the container with this id is of the project: whether `docker compose run` has made it.
+    fn is_job(&self, container: &str, deadline: Deadline<'_>) -> Result<Option<bool>, ServiceError> {
+        let format = format!(r#"{{{{.Label "com.docker.compose.oneoff"}}}} {FILES_LABEL}"#);
+        let listed = Engine::Docker.list(&format!("id={container}"), &format, deadline)?;
+        let (is_once, files) = listed.trim_end_matches('\n').split_once(' ').unwrap_or_default();
+        Ok(paths_in(files)
+            .any(|it| is_same(it, &self.0))
+            .then_some(is_once == "True"))
+    }
+}
 
 impl Manager for ComposeFile {
     fn inspect(&self, record: &Record, deadline: Deadline<'_>) -> Result<ServiceState, ServiceError> {
@@ -49,7 +56,11 @@ impl Manager for ComposeFile {
         deadline: Deadline<'_>,
     ) -> Result<(), ServiceError> {
         Engine::Docker.correct_list(&state.containers, deadline)?;
-        order("start", &state.containers, |it| record.has(it), deadline)
+        let Some(compose) = self.as_called_for(&state.containers) else {
+            return Ok(());
+        };
+        let wanted = state.containers.iter().filter(|it| record.has(&it.part));
+        order_docker("start", order(&compose, "start", wanted, deadline)?, deadline)
     }
 
     fn signal(&self, state: &ServiceState, signal: &str, deadline: Deadline<'_>) -> Result<(), ServiceError> {
@@ -58,220 +69,36 @@ impl Manager for ComposeFile {
 
     fn stop(&self, _: &Record, deadline: Deadline<'_>) -> Result<(), ServiceError> {
         let all = containers(&self.0, deadline)?.into_iter();
-        let (once, services): (Vec<_>, Vec<_>) = all.partition(|it| it.label("oneoff") == "True");
-        let once = Vec::from_iter(once.iter().filter(|it| it.runs()).map(|it| &it.id));
-        if !once.is_empty() {
-            call(Engine::Docker.on_containers("stop", &once), deadline)?;
+        let (jobs, services): (Vec<_>, Vec<_>) = all.partition(|it| it.label("oneoff") == "True");
+        order_docker("stop", jobs.iter().filter(|it| it.runs()), deadline)?;
+        let running = || services.iter().filter(|it| it.runs());
+        let Some(compose) = running().next().and(self.as_called_for(&services)) else {
+            return Ok(());
+        };
+        match order(&compose, "stop", running(), deadline) {
+            // A broken file or a failed hook must not leave the project running.
+            Err(ServiceError::Failed(why)) => {
+                tracing::warn!(%why, "Compose cannot stop the project, so Docker does, without its hooks");
+                order_docker(
+                    "stop",
+                    containers(&self.0, deadline)?.iter().filter(|it| it.runs()),
+                    deadline,
+                )
+            }
+            orphans => order_docker("stop", orphans?, deadline),
         }
-        order("stop", &services, |_| true, deadline)
     }
 
     fn classify(&self, container: &str, deadline: Deadline<'_>) -> Result<Newcomer, ServiceError> {
-        let format = format!(r#"{{{{.Label "com.docker.compose.oneoff"}}}} {FILES_LABEL}"#);
-        let listed = Engine::Docker.list(&format!("id={container}"), &format, deadline)?;
-        let (is_once, files) = listed.trim_end_matches('\n').split_once(' ').unwrap_or_default();
-        let is_part = is_once != "True" && paths_in(files).any(|it| is_same(it, &self.0));
-        Ok(if is_part {
-            Newcomer::Part
-        } else {
-            Newcomer::Visitor
-        })
-    }
-}
-
-/// The options with which a user calls Compose. Paths are relative to the folder of the file that
-/// `--compose` names, if they lie in it. An empty one among the files is that file.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Options {
-    name: Option<String>,
-    folder: PathBuf,
-    files: Vec<PathBuf>,
-    env_files: Vec<PathBuf>,
-}
-
-/// Compose, for the project of one file.
-#[derive(Clone)]
-pub(crate) struct Compose {
-    pub(crate) file: PathBuf,
-    pub(crate) options: Options,
-}
-
-impl Options {
-    /// Those that have created this container.
-    pub(crate) fn of(container: &Container, file: &Path) -> Self {
-        let files = Vec::from_iter(paths_in(container.label("project.config_files")));
-        let own = files.iter().copied().find(|it| is_same(it, file)).unwrap_or(file);
-        let relative = |path: &Path| path.strip_prefix(folder_of(own)).unwrap_or(path).to_owned();
-        let of_file = |path: &&Path| {
-            if *path == own {
-                PathBuf::new()
-            } else {
-                relative(path)
-            }
-        };
-        Self {
-            name: Some(container.label("project").to_owned()),
-            folder: relative(container.label("project.working_dir").as_ref()),
-            files: files.iter().map(of_file).collect(),
-            env_files: paths_in(container.label("project.environment_file"))
-                .map(relative)
-                .collect(),
-        }
-    }
-
-    /// Those of a user who has only this file. Compose adds an override file to one that it finds.
-    pub(crate) fn usual(file: &Path) -> Self {
-        let mut found = USUAL_FILES.iter().map(|name| file.with_file_name(name));
-        Self {
-            files: Vec::from_iter((found.find(|it| it.exists()).as_deref() != Some(file)).then(PathBuf::new)),
-            ..Self::default()
-        }
-    }
-}
-
-impl Compose {
-    pub(crate) fn folder(&self) -> PathBuf {
-        folder_of(&self.file)
-            .join(&self.options.folder)
-            .components()
-            .collect()
-    }
-
-    /// The files that the options name.
-    pub(crate) fn files(&self) -> Vec<PathBuf> {
-        let named = self.options.files.iter().chain(&self.options.env_files);
-        named.map(|it| self.path(it)).collect()
-    }
-
-    /// The services that a plain `up` starts.
-    pub(crate) fn usual_services(&self, deadline: Deadline<'_>) -> Result<BTreeSet<String>, ServiceError> {
-        let listed = self.ask(&["config", "--services"], deadline)?;
-        Ok(listed.lines().map(str::to_owned).collect())
-    }
-
-    /// Those of all profiles too.
-    pub(crate) fn all_services(&self, deadline: Deadline<'_>) -> Result<BTreeSet<String>, ServiceError> {
-        let listed = self.ask(&["--profile=*", "config", "--services"], deadline)?;
-        Ok(listed.lines().map(str::to_owned).collect())
-    }
-
-    /// How the containers of these services would be set up if Compose created them now.
-    pub(crate) fn plan(&self, services: &[&str], deadline: Deadline<'_>) -> Result<Vec<Setup>, ServiceError> {
-        let text = self.ask(&[&["config", "--format=json", "--"], services].concat(), deadline)?;
-        // Compose doubles each dollar sign, so that it could read the text again.
-        let project: Project = decode(&text.replace("$$", "$"))?;
-        let named = project.named_volumes(deadline)?;
-        let wanted = project
-            .services
-            .iter()
-            .filter(|(name, _)| services.contains(&name.as_str()));
-        wanted
-            .map(|(name, _)| project.setup(name, &named, deadline))
-            .collect()
-    }
-
-    /// The project's own named volumes, also those of services that run only on demand. If it
-    /// `creates` them, they all exist.
-    pub(crate) fn named_volumes(
-        &self,
-        creates: bool,
-        deadline: Deadline<'_>,
-    ) -> Result<Vec<Volume>, ServiceError> {
-        let project: Project = decode(&self.ask(&["--profile=*", "config", "--format=json"], deadline)?)?;
-        let mut named = project.named_volumes(deadline)?;
-        let is_missing = |name: &String| creates && named.get(name) == Some(&Storage::Engine(None));
-        let missing = Vec::from_iter(project.volumes.iter().filter(|(_, it)| is_missing(&it.name)));
-        for (key, NamedVolume { name, .. }) in &missing {
-            let [of, key] = [("project", &project.name), ("volume", key)]
-                .map(|(label, it)| format!("--label=com.docker.compose.{label}={it}"));
-            Engine::Docker.ask(&["volume", "create", &of, &key, "--", name], deadline)?;
-        }
-        if !missing.is_empty() {
-            named = project.named_volumes(deadline)?;
-        }
-        let all = project
-            .services
-            .keys()
-            .flat_map(|part| project.volumes_of(part, &named));
-        let is_own = |name: &String| {
-            project
-                .volumes
-                .values()
-                .any(|it| it.name == *name && !it.external)
-        };
-        Ok(all.filter(|it| it.name.as_ref().is_some_and(is_own)).collect())
-    }
-
-    /// Fails if Docker has a volume that lies elsewhere than the files say. Compose uses such a
-    /// volume as it is, but another host would create it anew.
-    pub(crate) fn refuse_other_volumes(&self, deadline: Deadline<'_>) -> Result<(), ServiceError> {
-        let project: Project = decode(&self.ask(&["config", "--format=json"], deadline)?)?;
-        let named = project.named_volumes(deadline)?;
-        let differs = |it: &&NamedVolume| {
-            matches!(it.storage(), Storage::Path(_)) && named.get(&it.name) != Some(&it.storage())
-        };
-        project.volumes.values().find(differs).map_or(Ok(()), |NamedVolume { name, .. }| {
-            Err(ServiceError::Refused(format!(
-                "Docker keeps the volume {name} as it was created, without the driver_opts of the project's file: remove those options, since `run` keeps a named volume as it is"
-            )))
+        Ok(match self.is_job(container, deadline)? {
+            Some(false) => Newcomer::Part,
+            Some(true) | None => Newcomer::Visitor,
         })
     }
 
-    /// Creates so many containers of each service. It neither pulls nor builds.
-    pub(crate) fn create(
-        &self,
-        counts: &BTreeMap<String, usize>,
-        may_replace: bool,
-        deadline: Deadline<'_>,
-    ) -> Result<(), ServiceError> {
-        let mut command = self.command(&["up", "--no-start", "--no-deps", "--no-build", "--pull=never"]);
-        command.args((!may_replace).then_some("--no-recreate"));
-        let scaled = counts.iter().filter(|(_, count)| **count > 0);
-        command.args(scaled.map(|(service, count)| format!("--scale={service}={count}")));
-        command.arg("--").args(counts.keys());
-        call(command, deadline).map(drop)
+    fn has(&self, container: &str, deadline: Deadline<'_>) -> Result<bool, ServiceError> {
+        Ok(self.is_job(container, deadline)?.is_some())
     }
-
-    fn path(&self, relative: &Path) -> PathBuf {
-        match relative.as_os_str().is_empty() {
-            true => self.file.clone(),
-            false => folder_of(&self.file).join(relative),
-        }
-    }
-
-    fn ask(&self, arguments: &[&str], deadline: Deadline<'_>) -> Result<String, ServiceError> {
-        call(self.command(arguments), deadline)
-    }
-
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = compose(&self.folder());
-        if let Some(name) = &self.options.name {
-            command
-                .args(["--project-name", name, "--project-directory"])
-                .arg(self.folder());
-        }
-        for (option, paths) in [
-            ("--file", &self.options.files),
-            ("--env-file", &self.options.env_files),
-        ] {
-            for path in paths {
-                command.arg(option).arg(self.path(path));
-            }
-        }
-        command.args(arguments);
-        command
-    }
-}
-
-/// Compose puts its variables into the project, so it gets only those that find Docker.
-fn compose(folder: &Path) -> Command {
-    let mut command = Command::new(Engine::Docker.program());
-    let is_needed = |name: &str| matches!(name, "PATH" | "HOME") || name.starts_with("DOCKER_");
-    let needed = env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_needed));
-    command.env_clear().env("HOME", "/root").envs(needed);
-    command.arg("compose").current_dir(folder).env("PWD", folder);
-    command
 }
 
 /// The containers that were created from this file. Those of other files can have the same project.
@@ -284,7 +111,7 @@ fn containers(file: &Path, deadline: Deadline<'_>) -> Result<Vec<Container>, Ser
     let projects = BTreeSet::from_iter(found.iter().map(|it| it.label("project").to_owned()));
     if projects.len() > 1 {
         let (file, options) = (file.to_owned(), Options::usual(file));
-        let usual: Project = decode(&Compose { file, options }.ask(&["config", "--format=json"], deadline)?)?;
+        let usual = Compose { file, options }.project(&[], deadline)?;
         found.retain(|it| it.label("project") == usual.name);
         if found.is_empty() {
             let projects = Vec::from_iter(projects).join(" and ");
@@ -296,29 +123,41 @@ fn containers(file: &Path, deadline: Deadline<'_>) -> Result<Vec<Container>, Ser
     Ok(found)
 }
 
-/// Has Compose `start` or `stop` the chosen services, in the order of their dependencies.
-fn order(
+/// Has Compose `start` or `stop` these containers from the project's files, with their hooks and in
+/// the order of their dependencies. Returns those of services that the files no longer have.
+fn order<'a>(
+    compose: &Compose,
     verb: &str,
-    containers: &[Container],
-    is_chosen: impl Fn(&str) -> bool,
+    containers: impl Iterator<Item = &'a Container>,
+    deadline: Deadline<'_>,
+) -> Result<Vec<&'a Container>, ServiceError> {
+    let declared = compose.all_services(deadline)?;
+    let (known, orphans): (Vec<_>, Vec<_>) =
+        containers.partition(|it| declared.contains(it.label("service")));
+    let services = BTreeSet::from_iter(known.iter().map(|it| it.label("service")));
+    if !services.is_empty() {
+        compose.ask(
+            &Vec::from_iter([verb, "--"].into_iter().chain(services)),
+            deadline,
+        )?;
+    }
+    Ok(orphans)
+}
+
+/// Has Docker `start` or `stop` these containers.
+fn order_docker<'a>(
+    verb: &str,
+    containers: impl IntoIterator<Item = &'a Container>,
     deadline: Deadline<'_>,
 ) -> Result<(), ServiceError> {
-    let chosen = || containers.iter().filter(|it| is_chosen(it.label("service")));
-    let Some(first) = chosen().next() else {
-        return Ok(());
-    };
-    let mut command = compose(Path::new("/"));
-    command.args(["--project-name", first.label("project"), verb, "--"]);
-    command.args(BTreeSet::from_iter(chosen().map(|it| it.label("service"))));
-    call(command, deadline).map(drop)
+    match &Vec::from_iter(containers.into_iter().map(|it| &it.id))[..] {
+        [] => Ok(()),
+        ids => call(Engine::Docker.on_containers(verb, ids), deadline).map(drop),
+    }
 }
 
 fn paths_in(label: &str) -> impl Iterator<Item = &Path> {
     label.split(',').filter(|it| !it.is_empty()).map(Path::new)
-}
-
-fn folder_of(file: &Path) -> &Path {
-    file.parent().unwrap_or(file)
 }
 
 /// It resolves only paths of the same name, since those of other projects may be on any disk.

@@ -13,12 +13,13 @@ use std::{fs, io};
 use outlive_identity::durable::{self, Mode, folder_of};
 
 use super::cgroups::Scope;
+use crate::mount::device_of;
 use crate::service::ServiceError;
 use crate::service::command::{Deadline, call};
 use crate::service::container::engine::Engine;
 
 /// Where an administrator's settings for units are.
-const UNITS: &str = "/etc/systemd/system";
+pub(super) const UNITS: &str = "/etc/systemd/system";
 
 /// Whether systemd manages this host.
 pub(super) fn are_possible() -> bool {
@@ -66,7 +67,17 @@ pub(super) fn hold_back(directory: &Path) -> io::Result<()> {
 }
 
 pub(super) fn release(directory: &Path) -> io::Result<()> {
-    match fs::remove_file(sign_of_backup(directory)) {
+    unless_missing(fs::remove_file(sign_of_backup(directory)))
+}
+
+/// Whether this host meets the conditions. It does not ask the mount, which may be frozen.
+pub(super) fn are_met(directory: &Path) -> bool {
+    let (below, own) = (directory.parent().and_then(device_of), device_of(directory));
+    own.is_some() && own != below && !sign_of_backup(directory).exists()
+}
+
+pub(super) fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
@@ -76,7 +87,7 @@ fn sign_of_backup(directory: &Path) -> PathBuf {
     format!("/run/{}.backup", name_for(directory)).into()
 }
 
-fn name_for(directory: &Path) -> String {
+pub(super) fn name_for(directory: &Path) -> String {
     let digest = xxhash_rust::xxh3::xxh3_64(directory.as_os_str().as_encoded_bytes());
     format!("outlive-{digest:016x}")
 }

@@ -10,13 +10,12 @@ use outlive_directory::{RunError, has_program_files, is_kept, local_copy, lock, 
 
 use super::moving::on_demand;
 use super::record::Record;
-use super::{Managed, ManagedService, ServiceState, conditions};
+use super::{Managed, ManagedService, ServiceState, admission, conditions};
 use crate::error::SupervisorError;
 use crate::service::command::Deadline;
 use crate::service::container::engine::Engine;
 use crate::service::container::inspected::Container;
 use crate::service::container::links::{self, Links};
-use crate::service::container::volumes::Storage;
 use crate::service::{FirstStart, ServiceError};
 
 /// What a first start is to do.
@@ -38,6 +37,8 @@ pub fn put_back(directory: &Path) -> Result<bool, SupervisorError> {
     let was_sealed = local_copy::unseal(directory)?;
     let had_links = Links::new(directory, directory).return_all()?;
     conditions::set(directory, Engine::Docker, &[], true, Deadline::QUESTION)?;
+    admission::remove(directory)
+        .map_err(ServiceError::io("the check of new containers cannot be removed"))?;
     Ok(was_sealed || had_links)
 }
 
@@ -173,14 +174,8 @@ impl ManagedService {
         let mut places = self.places(&plan.setups, plan.compose.as_ref());
         places.volumes.extend(&further);
         let mut due = places.due();
+        self.refuse_sharers(&due, &state, deadline)?;
         due.retain(|(_, source)| links::has_files(source));
-        for volume in &places.volumes {
-            if let (Some(name), Storage::Engine(Some(source))) = (&volume.name, &volume.storage)
-                && due.iter().any(|(_, it)| it == source)
-            {
-                self.refuse_other_users(name, &state, deadline)?;
-            }
-        }
         let (record, _) = self.describe(&state, &record, deadline)?;
         Ok(Move { record, runs, due })
     }
@@ -215,31 +210,6 @@ impl ManagedService {
             restarted.name(),
             engine.program()
         )))
-    }
-
-    /// A container that goes on running would write past the mount.
-    fn refuse_other_users(
-        &self,
-        volume: &str,
-        state: &ServiceState,
-        deadline: Deadline<'_>,
-    ) -> Result<(), ServiceError> {
-        let arguments = [
-            "ps",
-            "--no-trunc",
-            "--format",
-            "{{.ID}} {{.Names}}",
-            "--filter",
-            &format!("volume={volume}"),
-        ];
-        let users = self.managed().engine()?.ask(&arguments, deadline)?;
-        let mut users = users.lines().filter_map(|line| line.split_once(' '));
-        match users.find(|(id, _)| state.containers.iter().all(|it| it.id != *id)) {
-            Some((_, other)) => Err(ServiceError::Refused(format!(
-                "the container {other} also uses the volume {volume}, and would not move with the service: stop it, make it a part of the project, or accept the volume's loss with --not-kept"
-            ))),
-            None => Ok(()),
-        }
     }
 }
 

@@ -12,8 +12,10 @@
 //! - The manager's own records say what runs. The owner keeps a [record] of that in the region, and
 //!   another host starts the service only if it would run the same.
 //! - The volumes of containers [move](moving) into the directory, and leave links behind.
-//! - [Conditions](conditions) keep the manager from starting the service on another host.
+//! - [Conditions](conditions) and an [admission] keep the manager from starting the service on
+//!   another host.
 
+pub(crate) mod admission;
 pub(crate) mod cgroups;
 mod conditions;
 mod first_start;
@@ -25,6 +27,7 @@ mod plan;
 pub(crate) mod record;
 mod recording;
 mod run;
+mod sharers;
 mod state;
 
 use std::fmt;
@@ -86,6 +89,11 @@ pub(crate) trait Manager {
     /// Says what the container with this id is to the service. It takes no lock of that container,
     /// which may be waiting for the caller.
     fn classify(&self, container: &str, deadline: Deadline<'_>) -> Result<Newcomer, ServiceError>;
+
+    /// Whether it is a part of the service, or a job that uses the service's volumes.
+    fn has(&self, container: &str, deadline: Deadline<'_>) -> Result<bool, ServiceError> {
+        Ok(self.classify(container, deadline)? == Newcomer::Part)
+    }
 }
 
 /// What a manager says about its service.

@@ -10,7 +10,7 @@ use crate::service::ServiceError;
 use crate::service::command::Deadline;
 use crate::service::container::engine::Engine;
 use crate::service::container::inspected::Container;
-use crate::service::container::project::{Compose, Options};
+use crate::service::container::project::{Compose, Declared, Options};
 use crate::service::container::volumes::{Places, Storage};
 use crate::service::container::{hostnames, inspected};
 
@@ -18,6 +18,7 @@ use crate::service::container::{hostnames, inspected};
 pub(super) struct StartPlan {
     pub(super) setups: Vec<Setup>,
     pub(super) compose: Option<Compose>,
+    declared: Option<Declared>,
     /// Compose must first create so many containers of these services.
     counts: BTreeMap<String, usize>,
 }
@@ -40,6 +41,7 @@ impl ManagedService {
         if state.unit.is_none() || !state.containers.is_empty() {
             places.refuse_loss()?;
         }
+        self.refuse_sharers(&places.due(), state, deadline)?;
         if let Some((volume, path)) = places.missing().filter(|_| self.is_bound_by(record)) {
             let (part, path) = (&volume.part, path.display());
             return Err(ServiceError::Refused(format!(
@@ -60,24 +62,12 @@ impl ManagedService {
         let mut plan = StartPlan {
             setups: self.setups(state, record, deadline)?,
             compose: self.compose(state, record),
+            declared: None,
             counts: BTreeMap::new(),
         };
         let Some(compose) = plan.compose.clone() else {
             return Ok(plan);
         };
-        let count_of = |part: &str| plan.setups.iter().filter(|it| it.part == part).count();
-        let is_whole = record
-            .parts
-            .iter()
-            .all(|(part, recorded)| match self.is_bound_by(record) {
-                true => count_of(part) == recorded.count,
-                false => count_of(part) > 0,
-            });
-        let is_new = record.parts.is_empty();
-        if is_whole && !is_new && !self.accepts_changes() && self.difference(&plan, state, record)?.is_none()
-        {
-            return Ok(plan);
-        }
         if let Some(file) = compose
             .files()
             .iter()
@@ -90,6 +80,7 @@ impl ManagedService {
                 file.display()
             )));
         }
+        let is_new = record.parts.is_empty();
         let unfinished = state
             .containers
             .iter()
@@ -103,6 +94,18 @@ impl ManagedService {
             wanted.extend(record.parts.keys().cloned());
         }
         let wanted = &wanted & &compose.all_services(deadline)?;
+        let services = Vec::from_iter(wanted.iter().map(String::as_str));
+        let project = compose.project(&services, deadline)?;
+        plan.declared = Some(Declared::of(
+            &compose,
+            &project,
+            &services,
+            &self.settings.may_differ,
+            deadline,
+        )?);
+        if !is_new && !self.accepts_changes() && self.are_current(&plan, state, record)? {
+            return Ok(plan);
+        }
         let count = |part: &String| {
             record
                 .parts
@@ -111,8 +114,36 @@ impl ManagedService {
                 .map_or(0, |it| it.count)
         };
         plan.counts = wanted.iter().map(|part| (part.clone(), count(part))).collect();
-        plan.setups = compose.plan(&Vec::from_iter(wanted.iter().map(String::as_str)), deadline)?;
+        plan.setups = project.setups(&services, deadline)?;
         Ok(plan)
+    }
+
+    /// Whether the containers that exist, which the `plan` has, can start as they are. After another
+    /// host, they must be known to equal that host's.
+    fn are_current(
+        &self,
+        plan: &StartPlan,
+        state: &ServiceState,
+        record: &Record,
+    ) -> Result<bool, ServiceError> {
+        let setups_of = |part| plan.setups.iter().filter(move |it| it.part == part);
+        if !record.is_others() {
+            return Ok(record.parts.keys().all(|it| setups_of(&**it).next().is_some()));
+        }
+        let places = self.places(&plan.setups, plan.compose.as_ref());
+        let digests = self.digests(record, &places);
+        let are_alike = record.parts.iter().all(|(name, theirs)| {
+            let is_alike =
+                |it| theirs.config_hash.is_empty() || digests.part(it).config_hash == theirs.config_hash;
+            setups_of(&**name).count() == theirs.count && setups_of(&**name).all(is_alike)
+        });
+        Ok(are_alike
+            && plan.declared.as_ref().is_none_or(|it| !it.copies_files)
+            && state
+                .containers
+                .iter()
+                .all(|it| hostnames::lacking(it, record).is_none())
+            && self.difference(plan, state, record)?.is_none())
     }
 
     /// Creates what is missing, and moves the volumes into the mounted directory. Returns the parts
@@ -140,8 +171,8 @@ impl ManagedService {
             .for_each(remark);
         if let Some(compose) = compose.filter(|_| !plan.counts.is_empty()) {
             // The last owner's own containers stay as they are, even if its files have changed.
-            let may_replace = record.is_others() || record.parts.is_empty() || self.accepts_changes();
-            compose.create(&plan.counts, may_replace, deadline)?;
+            let may_replace = record.parts.is_empty() || self.accepts_changes();
+            compose.create(&plan.counts, &record, may_replace, deadline)?;
             state = self.inspect(deadline)?;
         }
         let missing = plan
@@ -155,9 +186,6 @@ impl ManagedService {
         {
             engine.ask(&["volume", "create", "--ignore", "--", name], deadline)?;
         }
-        if engine == Engine::Docker && record.is_others() {
-            hostnames::restore(&state.containers, &record, deadline)?;
-        }
         let mut parts = BTreeMap::new();
         for setup in &plan.setups {
             parts.insert(
@@ -166,7 +194,19 @@ impl ManagedService {
             );
         }
         record.parts = parts;
+        record.ensure_key();
+        record.declared = plan.declared.as_ref().map(|it| it.digests(&record.key));
         let setups = self.setups(&self.inspect(deadline)?, &record, deadline)?;
+        let is_compared = |it: &&Setup| plan.setups.iter().any(|planned| planned.image.is_same(&it.image));
+        if let Some(other) = setups
+            .iter()
+            .find(|it| self.is_bound_by(&record) && !is_compared(it))
+        {
+            let image = &other.image_name;
+            return Err(ServiceError::Refused(format!(
+                "the image {image} was replaced during the start"
+            )));
+        }
         let mut places = self.places(&setups, compose);
         let seeds = places
             .volumes
@@ -254,18 +294,27 @@ impl ManagedService {
         let digests = self.digests(record, &places);
         let own = Vec::from_iter(plan.setups.iter().map(|it| (&*it.part, digests.part(it))));
         let file = plan.compose.as_ref().map(|it| &*it.file);
-        // Only Docker can copy a container with another name.
-        let misnamed = state
-            .containers
-            .iter()
-            .filter(|_| engine == Engine::Podman && state.unit.is_none());
-        let mut misnamed = misnamed.filter_map(|it| {
-            let (name, wanted) = (it.name(), hostnames::lacking(it, record)?);
-            Some(format!("the container {name} has another host name than on the owner: create it again with `--hostname {wanted}`"))
-        });
+        // Compose creates the containers of a project with their names, and a unit its own.
+        let is_single = matches!(self.settings.managed, Managed::Container { .. });
+        let misnamed = || {
+            let container = state.containers.first().filter(|_| is_single)?;
+            let (name, wanted, program) = (
+                container.name(),
+                hostnames::lacking(container, record)?,
+                engine.program(),
+            );
+            Some(format!(
+                "the container {name} has another host name than on the owner, and may name its files after that: run `{program} rm {name}`, and then `{program} create --hostname {wanted}` with its other options"
+            ))
+        };
+        let declared = || {
+            let own = plan.declared.as_ref()?.digests(&record.key);
+            record.declared_difference(&own, file?)
+        };
         let lack = || state.unit.as_ref()?.lack();
         Ok(lack()
             .or_else(|| record.difference(&own, engine, file))
-            .or_else(|| misnamed.next()))
+            .or_else(declared)
+            .or_else(misnamed))
     }
 }

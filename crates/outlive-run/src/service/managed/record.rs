@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use crate::launch::{machine_id, real_hostname};
 use crate::service::container::engine::Engine;
-use crate::service::container::project::Options;
+use crate::service::container::image::ImageIdentity;
+use crate::service::container::project::{Declarations, Options};
 use crate::service::container::volumes::{Places, Storage, Volume};
 
 /// The engines set these variables by themselves, and not alike on each host.
@@ -31,8 +32,9 @@ pub(crate) struct Setup {
     /// Its service in a project, or else its name.
     pub(crate) part: String,
     pub(crate) image_name: String,
-    /// The image's id.
-    pub(crate) image: String,
+    pub(crate) image: ImageIdentity,
+    /// Compose's digest of the declaration from which it has created the container, if it has.
+    pub(crate) config_hash: String,
     /// `None` hides a variable of the image.
     pub(crate) environment: BTreeMap<String, Option<String>>,
     /// What else counts, by its name in a sentence.
@@ -61,6 +63,8 @@ pub(crate) struct Record {
     pub(crate) companions: BTreeSet<String>,
     /// How Compose was called, and the paths of the project's files on that host.
     pub(crate) compose: Option<(Options, Vec<PathBuf>)>,
+    /// What those files declare. Release 0.5.0 does not say.
+    pub(crate) declared: Option<Declarations>,
     /// A container has written that the owner had not examined yet.
     pub(crate) is_in_doubt: bool,
 }
@@ -78,12 +82,15 @@ pub(crate) struct Host {
 #[serde(default)]
 pub(crate) struct Part {
     pub(crate) image_name: String,
-    image: String,
+    #[serde(flatten)]
+    image: ImageIdentity,
+    /// A keyed digest of Compose's own, or empty.
+    pub(crate) config_hash: String,
     /// A keyed digest of each setting.
     settings: BTreeMap<String, String>,
     /// The number of its containers. Zero leaves that to the project's files.
     pub(crate) count: usize,
-    /// The host names that the engine has chosen, by the names of the containers.
+    /// The host names, by the names of the containers.
     pub(crate) hostnames: BTreeMap<String, String>,
     /// The engine's named volumes that are kept, by their paths in the container.
     pub(crate) volumes: BTreeMap<PathBuf, String>,
@@ -96,6 +103,26 @@ impl Host {
             machine: machine_id(),
         }
     }
+}
+
+/// The parts, their declarations, the companions, and whether they are in doubt.
+type Demands<'a> = (
+    &'a BTreeMap<String, Part>,
+    &'a Option<Declarations>,
+    &'a BTreeSet<String>,
+    bool,
+);
+
+/// The digest of a value under a record's key.
+pub(crate) fn digest(key: &str, value: &Value) -> String {
+    let signed = hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()),
+        value.to_string().as_bytes(),
+    );
+    format!(
+        "{:x}",
+        u64::from_be_bytes(*signed.as_ref().first_chunk().unwrap_or(&[0; 8]))
+    )
 }
 
 /// Turns setups into the parts of a record.
@@ -127,22 +154,18 @@ impl Digests<'_> {
             settings.insert("environment", json!(BTreeMap::from_iter(environment)));
             settings.insert("volumes", json!(BTreeSet::from_iter(places)));
         }
-        let key = hmac::Key::new(hmac::HMAC_SHA256, self.key.as_bytes());
-        let digest = |value: &Value| {
-            let signed = hmac::sign(&key, value.to_string().as_bytes());
-            format!(
-                "{:x}",
-                u64::from_be_bytes(*signed.as_ref().first_chunk().unwrap_or(&[0; 8]))
-            )
-        };
         let is_kept = |it: &&Volume| matches!(it.storage, Storage::Engine(_)) && place(it).is_some();
         let named = setup.volumes.iter().filter(is_kept);
         Part {
             image_name: setup.image_name.clone(),
-            image: setup.image.trim_start_matches("sha256:").to_owned(),
+            image: setup.image.clone(),
+            config_hash: match &*setup.config_hash {
+                "" => String::new(),
+                hash => digest(self.key, &json!(hash)),
+            },
             settings: settings
                 .iter()
-                .map(|(name, it)| ((*name).to_owned(), digest(it)))
+                .map(|(name, it)| ((*name).to_owned(), digest(self.key, it)))
                 .collect(),
             volumes: named
                 .filter_map(|it| Some((it.destination.clone(), it.name.clone()?)))
@@ -153,6 +176,13 @@ impl Digests<'_> {
 }
 
 impl Record {
+    /// Draws the key, unless it has one.
+    pub(crate) fn ensure_key(&mut self) {
+        if self.key.is_empty() {
+            self.key = uuid::Uuid::new_v4().simple().to_string();
+        }
+    }
+
     pub(crate) fn has(&self, part: &str) -> bool {
         self.parts.contains_key(part)
     }
@@ -163,8 +193,8 @@ impl Record {
     }
 
     /// All that decides whether a host suits it.
-    pub(crate) fn demands(&self) -> (&BTreeMap<String, Part>, &BTreeSet<String>, bool) {
-        (&self.parts, &self.companions, self.is_in_doubt)
+    pub(crate) fn demands(&self) -> Demands<'_> {
+        (&self.parts, &self.declared, &self.companions, self.is_in_doubt)
     }
 
     /// How to give this host the last owner's settings.
@@ -181,6 +211,21 @@ impl Record {
             "copy the project's files with `scp {theirs}{}`, and any that `env_file` names",
             folder.display()
         )
+    }
+
+    /// Names the first key in which the project's `file` on this host differs.
+    pub(crate) fn declared_difference(&self, own: &Declarations, file: &Path) -> Option<String> {
+        let (host, theirs) = (&self.host.name, self.declared.as_ref()?);
+        if let Some((service, key)) = own.ignored(theirs) {
+            return Some(format!(
+                "Compose on this host would ignore {key} of {service}, unlike that on {host}: install Compose 2.30 or newer"
+            ));
+        }
+        let (service, key) = own.difference(theirs)?;
+        let remedy = self.remedy(Engine::Docker, Some(file));
+        Some(format!(
+            "{service} differs from that on {host} in its {key}: {remedy}. `--may-differ {key}` accepts that each host has its own"
+        ))
     }
 
     /// Names the first way in which this host's parts differ, and the command that removes it.
@@ -205,12 +250,12 @@ impl Record {
             }
             ours.find_map(|ours| {
                 let is_other = |(name, ours): &(&String, &String)| theirs.settings.get(*name).is_some_and(|it| it != *ours);
-                if ours.image_name != theirs.image_name && ours.image != theirs.image {
+                if ours.image_name != theirs.image_name && !ours.image.is_same(&theirs.image) {
                     let (ours, theirs) = (&ours.image_name, &theirs.image_name);
                     return Some(format!("{name} has the image {ours} here, and {theirs} on {host}: {remedy}"));
                 }
-                if ours.image != theirs.image {
-                    let [here, there] = [ours, theirs].map(|it| it.image.get(..SHOWN_DIGITS).unwrap_or(&it.image));
+                if !ours.image.is_same(&theirs.image) {
+                    let [here, there] = [ours, theirs].map(|it| it.image.id.get(..SHOWN_DIGITS).unwrap_or(&it.image.id));
                     let image = &theirs.image_name;
                     let is_single = self.compose.is_none() && !theirs.settings.contains_key("unit");
                     let then = if is_single { ", and create the container again" } else { "" };
@@ -239,7 +284,7 @@ mod tests {
         };
         let setup = Setup {
             image_name: "redis".to_owned(),
-            image: image.to_owned(),
+            image: ImageIdentity::of_id(image),
             environment: variables(Vec::from_iter(entries.iter().map(ToString::to_string)).iter()),
             ..Setup::default()
         };

@@ -15,6 +15,7 @@ use super::{ManagedService, ServiceState};
 use crate::known_writers::KnownWriters;
 use crate::machine::doubt::{Doubts, Newcomer};
 use crate::service::command::Deadline;
+use crate::service::container::project::Declared;
 use crate::service::container::volumes::Places;
 use crate::service::{Revise, ServiceError};
 
@@ -90,9 +91,7 @@ impl ManagedService {
             companions: state.unit.iter().flat_map(|it| it.wanted()).collect(),
             ..earlier.clone()
         };
-        if record.key.is_empty() {
-            record.key = uuid::Uuid::new_v4().simple().to_string();
-        }
+        record.ensure_key();
         let (setups, compose) = (
             self.setups(state, &record, deadline)?,
             self.compose(state, &record),
@@ -114,15 +113,11 @@ impl ManagedService {
             let numbers = BTreeSet::from_iter(own().map(|it| it.label("container-number")));
             part.count = numbers.len();
             part.hostnames = own()
-                .filter_map(|it| Some((it.name().to_owned(), it.chosen_hostname()?.to_owned())))
+                .filter_map(|it| Some((it.name().to_owned(), it.hostname()?.to_owned())))
                 .collect();
             record.parts.insert(name, part);
         }
-        record.compose = compose.map(|it| {
-            let usual =
-                Some(it.folder().join(".env")).filter(|file| file.exists() && !it.files().contains(file));
-            (it.options.clone(), it.files().into_iter().chain(usual).collect())
-        });
+        record.compose = compose.map(|it| (it.options.clone(), it.files_to_copy()));
         Ok((record, Volumes::of(&places, state)))
     }
 
@@ -152,6 +147,24 @@ impl ManagedService {
                 .parts
                 .retain(|part, _| usual.contains(part) || !is_finished(part));
         }
+    }
+
+    /// Records what the project's files declare now, since the next start reads them.
+    pub(super) fn redeclare(
+        &self,
+        state: &ServiceState,
+        record: &mut Record,
+        deadline: Deadline<'_>,
+    ) -> Result<(), ServiceError> {
+        let Some(compose) = self.compose(state, record) else {
+            return Ok(());
+        };
+        let all = compose.all_services(deadline)?;
+        let services = Vec::from_iter(all.iter().map(String::as_str).filter(|it| record.has(it)));
+        let project = compose.project(&services, deadline)?;
+        let declared = Declared::of(&compose, &project, &services, &self.settings.may_differ, deadline)?;
+        record.declared = Some(declared.digests(&record.key));
+        Ok(())
     }
 
     /// Gives the region a record. The doubts were as `before` when its inspection began.

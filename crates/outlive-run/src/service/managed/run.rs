@@ -399,12 +399,16 @@ impl Watcher {
         let state = self.inspect()?;
         let (mut record, volumes) = service.describe(&state, &earlier, deadline)?;
         service.retire(&state, &mut record, deadline);
+        let unusable = service.redeclare(&state, &mut record, deadline).err();
+        let unusable = unusable.map(|why| format!("the project could not start again on this host: {why}"));
         let is_same = record.parts.keys().eq(earlier.parts.keys());
         // A host that reads this record must know that the volumes in it have not arrived.
         if !volumes.to_move.is_empty() {
             service.announce(&volumes.to_move)?;
         }
         service.publish(record, doubts, &self.revise)?;
+        let shared = service.refuse_sharers(&volumes.to_move, &state, deadline).err();
+        let must_move = !volumes.to_move.is_empty() && shared.is_none();
         let state = if is_same { state } else { self.inspect()? };
         let failure = state.failures.last().filter(|_| !state.is_changing);
         let crash = failure.filter(|it| it.is_restarting).map(|it| it.what.clone());
@@ -413,10 +417,12 @@ impl Watcher {
         self.report(Report::Warning(
             volumes
                 .warning
+                .or(shared.map(|it| it.to_string()))
                 .or(failed)
+                .or(unusable)
                 .or_else(|| state.unit.as_ref()?.warning()),
         ));
-        Ok((state, !volumes.to_move.is_empty()))
+        Ok((state, must_move))
     }
 
     fn service(&self) -> &ManagedService {

@@ -13,7 +13,7 @@ use super::cgroups::{self, Scope};
 use super::record::Record;
 use super::recording::Recording;
 use super::run::Run;
-use super::{Idle, Managed, Manager, ServiceState, conditions};
+use super::{Idle, Managed, Manager, ServiceState, admission, conditions};
 use crate::cgroup::Cgroup;
 use crate::error::SupervisorError;
 use crate::gate::Senders;
@@ -61,6 +61,8 @@ struct View {
     aside: Option<PathBuf>,
     /// The parts that have [conditions]. `None` until the service is protected.
     conditioned: Option<Vec<Scope>>,
+    /// New containers of Docker need an [admission].
+    has_admission: bool,
     /// The record that the last [check](ManagedService::check) has used, and why this host does not
     /// suit it.
     checked: (Record, Option<String>),
@@ -153,6 +155,10 @@ impl ManagedService {
         let state = self.manager()?.inspect(&record, deadline)?;
         let aside = Links::new(directory, directory).aside();
         self.publish_view(|view| (view.state, view.aside) = (state.clone(), aside));
+        if engine == Engine::Docker && self.view().conditioned.is_some() && !self.view().has_admission {
+            admission::install(directory, &self.managed())?;
+            self.publish_view(|view| view.has_admission = true);
+        }
         // A backup host keeps the conditions that it has, until it knows the service's companions.
         let is_complete = state.unit.is_none() || !record.key.is_empty();
         if self
@@ -263,7 +269,8 @@ impl Service for ManagedService {
         self: Arc<Self>,
         start: Start<'_>,
     ) -> Result<Result<Box<dyn Running>, StartError>, SupervisorError> {
-        let released = conditions::release(&self.settings.directory);
+        let directory = &self.settings.directory;
+        let released = conditions::release(directory).and_then(|()| admission::forget_refusals(directory));
         released.map_err(ServiceError::io("the service cannot be allowed to start"))?;
         Ok(Ok(Box::new(Run::start(self, &start)?)))
     }

@@ -8,9 +8,13 @@ use serde_json::{Value, json};
 
 use crate::service::ServiceError;
 use crate::service::command::Deadline;
-use crate::service::container::engine::{Engine, NamedVolume};
+use crate::service::container::engine::{Engine, NamedVolume, decode};
+use crate::service::container::inspected;
 use crate::service::container::volumes::{Storage, Volume};
 use crate::service::managed::record::{Setup, variables};
+
+/// Where Compose mounts Docker's socket for `use_api_socket`.
+const API_SOCKET: &str = "/var/run/docker.sock";
 
 /// What Compose has made of the files, with all overrides and variables.
 #[derive(Deserialize)]
@@ -23,6 +27,9 @@ pub(crate) struct Project {
     secrets: BTreeMap<String, DeclaredFile>,
     #[serde(default)]
     configs: BTreeMap<String, DeclaredFile>,
+    /// All of the answer, also what these fields leave out.
+    #[serde(skip)]
+    pub(super) whole: Value,
 }
 
 #[derive(Deserialize)]
@@ -43,10 +50,11 @@ pub(crate) struct Service {
     entrypoint: Option<Vec<String>>,
     command: Option<Vec<String>>,
     user: Option<String>,
-    environment: BTreeMap<String, Option<String>>,
+    pub(super) environment: BTreeMap<String, Option<String>>,
     ports: Vec<Port>,
     volumes: Vec<Mount>,
     volumes_from: Vec<String>,
+    use_api_socket: bool,
     tmpfs: Vec<String>,
     secrets: Vec<UsedFile>,
     configs: Vec<UsedFile>,
@@ -85,6 +93,34 @@ struct Mount {
 }
 
 impl Project {
+    pub(super) fn read(answer: &str) -> Result<Self, ServiceError> {
+        // Compose doubles each dollar sign, so that it could read the text again.
+        let text = answer.replace("$$", "$");
+        Ok(Self {
+            whole: decode(&text)?,
+            ..decode(&text)?
+        })
+    }
+
+    /// How the containers of these services would be set up if Compose created them now.
+    pub(crate) fn setups(
+        &self,
+        services: &[&str],
+        deadline: Deadline<'_>,
+    ) -> Result<Vec<Setup>, ServiceError> {
+        self.setups_with(services, &self.named_volumes(deadline)?, deadline)
+    }
+
+    fn setups_with(
+        &self,
+        services: &[&str],
+        named: &BTreeMap<String, Storage>,
+        deadline: Deadline<'_>,
+    ) -> Result<Vec<Setup>, ServiceError> {
+        let wanted = self.services.keys().filter(|it| services.contains(&it.as_str()));
+        wanted.map(|it| self.setup(it, named, deadline)).collect()
+    }
+
     /// The storage of each volume by its name. One that exists stays as it is.
     pub(crate) fn named_volumes(
         &self,
@@ -103,7 +139,7 @@ impl Project {
         Ok(named)
     }
 
-    pub(crate) fn setup(
+    fn setup(
         &self,
         part: &str,
         named: &BTreeMap<String, Storage>,
@@ -133,6 +169,21 @@ impl Project {
         );
         let ports = service.ports.iter().map(Port::text);
         let mut volumes = self.volumes_of(part, named);
+        for lender in service.volumes_from.iter().rev() {
+            let mut lent = self.lent_by(lender, named, deadline)?;
+            lent.retain(|it| volumes.iter().all(|own| own.destination != it.destination));
+            volumes.extend(lent);
+        }
+        if service.use_api_socket {
+            volumes.push(volume(
+                part,
+                API_SOCKET.as_ref(),
+                Storage::Path(API_SOCKET.into()),
+            ));
+            environment
+                .entry("DOCKER_CONFIG".to_owned())
+                .or_insert_with(|| Some("/run/secrets/docker".to_owned()));
+        }
         let is_covered = |path: &Path| {
             let memory = service
                 .volumes
@@ -160,7 +211,8 @@ impl Project {
         Ok(Setup {
             part: part.to_owned(),
             image_name,
-            image: image.id,
+            image: image.identity,
+            config_hash: String::new(),
             environment,
             settings: BTreeMap::from([
                 ("command", json!(command)),
@@ -174,16 +226,32 @@ impl Project {
         })
     }
 
-    /// Those that the files give a service, without those of its image.
+    /// The volumes that an entry of `volumes_from` stands for.
+    fn lent_by(
+        &self,
+        entry: &str,
+        named: &BTreeMap<String, Storage>,
+        deadline: Deadline<'_>,
+    ) -> Result<Vec<Volume>, ServiceError> {
+        let lender = entry.trim_end_matches(":ro").trim_end_matches(":rw");
+        let setups = match lender.strip_prefix("container:") {
+            Some(name) => {
+                let containers = Engine::Docker.containers(&[name], deadline)?;
+                inspected::setups(Engine::Docker, &Vec::from_iter(&containers), deadline)?
+            }
+            None => self.setups_with(&[lender], named, deadline)?,
+        };
+        let mut volumes = Vec::from_iter(setups.into_iter().flat_map(|it| it.volumes));
+        volumes
+            .iter_mut()
+            .for_each(|it| it.is_writable &= !entry.ends_with(":ro"));
+        Ok(volumes)
+    }
+
+    /// Those that the files give a service, without those of its image and of other containers.
     pub(crate) fn volumes_of(&self, part: &str, named: &BTreeMap<String, Storage>) -> Vec<Volume> {
         let service = &self.services[part];
-        let lenders = service.volumes_from.iter().filter_map(|it| {
-            let (lender, mode) = it.split_once(':').unwrap_or((it, ""));
-            Some((self.services.get(lender)?, mode != "ro"))
-        });
-        let mounts = lenders.chain([(service, true)]);
-        let mounts = mounts.flat_map(|(it, may_write)| it.volumes.iter().map(move |it| (it, may_write)));
-        let mounts = mounts.filter_map(|(mount, may_write)| {
+        let mounts = service.volumes.iter().filter_map(|mount| {
             let name = mount
                 .source
                 .as_ref()
@@ -194,10 +262,9 @@ impl Project {
                 ("volume", None) => Storage::Engine(None),
                 _ => return None,
             };
-            let is_writable = may_write && !mount.read_only;
             Some(Volume {
                 name,
-                is_writable,
+                is_writable: !mount.read_only,
                 ..volume(part, &mount.target, storage)
             })
         });
