@@ -60,14 +60,6 @@ impl Catalog {
         }
     }
 
-    /// The first time that can be restored.
-    pub(crate) fn first_ms(&self) -> u64 {
-        self.earlier
-            .first()
-            .map_or(self.current.from_ms, |it| it.first)
-            .max(self.kept_from_ms)
-    }
-
     /// The last time that can be restored.
     pub fn until_ms(&self) -> u64 {
         self.current.until_ms

@@ -5,6 +5,9 @@
 use outlive::group::Manifest;
 use outlive_layout::catalog::RESTORING;
 
+/// The suffix of the region with a Trainer's best model.
+const BEST_MODEL: &str = "+trainer-best";
+
 /// The snapshots of one region, oldest first, as sequence and label.
 pub(crate) struct Member<'a> {
     pub(crate) suffix: &'a str,
@@ -33,8 +36,8 @@ pub(crate) fn suffix_of<'a>(name: &str, region: &'a str, manifest: Option<&Manif
             .is_some_and(|number| u64::from_str_radix(number, radix).is_ok())
     };
     let is_named = manifest.is_some_and(|manifest| manifest.sequence_in(region).is_some());
-    (is_named || is_numbered("+rank", 10) || is_numbered("+shard", 10) || is_numbered("+file-", 16))
-        .then_some(suffix)
+    let is_part = is_numbered("+rank", 10) || is_numbered("+shard", 10) || is_numbered("+file-", 16);
+    (is_named || is_part || suffix == BEST_MODEL).then_some(suffix)
 }
 
 /// The checkpoint to which a region could belong by its name.
@@ -62,8 +65,8 @@ pub(crate) fn needed(
 ) -> Option<Vec<(usize, u64)>> {
     let mut needed = Vec::new();
     for (at, member) in members.iter().enumerate() {
-        // The list of Lightning's files may name either save of a file.
-        let count = if member.suffix.starts_with("+file-") {
+        // A step may name either save of Lightning's files, and of a Trainer's best model.
+        let count = if member.suffix.starts_with("+file-") || member.suffix == BEST_MODEL {
             usize::MAX
         } else {
             1

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::format::purpose::{Copies, Purpose};
-use crate::{Contents, Error, Result};
+use crate::{Catalog, Contents, Error, Result};
 
 /// Nothing in it changes by itself, because each change is stored.
 #[derive(Default, Serialize, Deserialize)]
@@ -109,17 +109,20 @@ error => error,
 }
 
 impl Contents {
-    /// Of the regions that held data at this time but have only later states: the one whose states
-    /// begin last, with its first time. The whole site cannot be restored before that.
+    /// A region that held data at this time, and whose backup lacks that state. The site cannot be
+    /// restored then, because its regions would be of different moments. One that was removed
+    /// before the next look at the site counts with its last state.
     ///
     /// # Errors
     /// [`Error::Damaged`]; errors of the store.
-    pub fn beginning_after(&self, at_ms: u64) -> Result<Option<(u64, String)>> {
-        let names = Description::at(self, Some(at_ms))?.regions.into_keys();
-        let beginnings = names
-            .filter(|name| !self.was_empty(name, Some(at_ms)))
-            .filter_map(|name| Some((self.region(&name).ok()?.first_ms(), name)));
-        Ok(beginnings.max().filter(|(first_ms, _)| *first_ms > at_ms))
+    pub fn region_lacking(&self, at_ms: u64) -> Result<Option<String>> {
+        let lacks = |catalog: Catalog| match catalog.span_at(at_ms) {
+            Err(Error::NoSuchTime { after_ms, .. }) => after_ms.is_some() || catalog.removed_ms().is_none(),
+            // The restore of that region reports any other failure.
+            _ => false,
+        };
+        let mut names = Description::at(self, Some(at_ms))?.regions.into_keys();
+        Ok(names.find(|name| !self.was_empty(name, Some(at_ms)) && self.region(name).is_ok_and(lacks)))
     }
 
     /// Checks that the site had no raw region when it was last described.

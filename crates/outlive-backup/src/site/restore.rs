@@ -259,10 +259,10 @@ impl<'a> Target<'a> {
         let restore = match Restore::at(&catalog, at_ms) {
             Err(Error::NoSuchTime {
                 before_ms: before_ms @ Some(_),
-                ..
-            }) => {
+                after_ms: None,
+            }) if catalog.removed_ms().is_some() => {
                 (self.warn)(&format!(
-                    "{name}: the backup lacks that time, so the region gets its last state before"
+                    "{name} was removed before the next backup, so it gets its last state before"
                 ));
                 Restore::at(&catalog, before_ms)?
             }

@@ -88,6 +88,23 @@ fn a_training_run_counts_only_with_all_its_ranks() {
 }
 
 #[test]
+fn a_training_run_takes_its_best_model_along_also_if_that_comes_later() {
+    let (_server, site) = site();
+    (0..2).for_each(|rank| save_rank(&site, rank));
+    site.back_up().unwrap();
+    site.session.create("shop+trainer-best", &small()).unwrap();
+    site.own("shop+trainer-best")
+        .save("weights")
+        .unwrap()
+        .wait()
+        .unwrap();
+    site.own("shop").save("step 2").unwrap().wait().unwrap();
+    site.back_up().unwrap();
+    site.restore(None, "again").unwrap();
+    assert_eq!(site.read("again+trainer-best"), b"weights");
+}
+
+#[test]
 fn a_restore_removes_its_own_leftovers_and_nothing_else() {
     let (_server, site) = site();
     (0..2).for_each(|rank| save_rank(&site, rank));

@@ -1,12 +1,11 @@
 //! `outlive restore`: makes a region, a folder or a site from one moment of a backup.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
 use outlive::status::RegionView;
 use outlive_backup::{
-    Catalog, Contents, Describer, Doubt, Error, Outcome, Plan, Restore, Restored, Scope, Store, Target,
+    Catalog, Contents, Describer, Doubt, Outcome, Plan, Restore, Restored, Scope, Store, Target,
 };
 use serde_json::json;
 
@@ -177,14 +176,15 @@ impl RestoreCommand {
 
     fn site(&self, contents: &Contents, invocation: &Invocation) -> Result<(), Failure> {
         if let Some(at_ms) = self.at_ms()
-            && let Some((first_ms, name)) = contents.beginning_after(at_ms)?
+            && contents.described().is_none_or(|it| at_ms <= it.until_ms)
+            && let Some(name) = contents.region_lacking(at_ms)?
         {
-            let first_ms = first_ms.max(contents.described().map_or(0, |it| it.from_ms));
-            let first = time(next_whole_ms(contents, at_ms).unwrap_or(first_ms));
+            let whole = nearest_whole_times(contents, at_ms).map(|it| format!("use --at {}, or ", time(it)));
             return Err(Failure::new(
                 Exit::NoSuchSet,
                 format!(
-                    "the backup does not have that time of region {name}, so nothing was restored: use --at {first} or later, or restore the other regions by name"
+                    "the backup does not have that time of region {name}, so nothing was restored: {}restore the regions by name",
+                    whole.collect::<String>()
                 ),
             ));
         }
@@ -206,7 +206,6 @@ impl RestoreCommand {
                 time(last.until_ms())
             ));
         }
-        self.warn_of_older(contents, &outcomes, warn);
         let (mut rows, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for (name, outcome) in outcomes {
             let warn = |text: &str| warn(&format!("{name}: {text}"));
@@ -244,32 +243,6 @@ impl RestoreCommand {
         }
         output.note("unless this is a drill: run `outlive login --at HOST` on each client if the addresses are new, start the services, run `outlive activate` for each pair with timers or consumers, and run the backup once with --take-over");
         Ok(())
-    }
-
-    /// Names a better time if a region has got an earlier state than the one that was asked for.
-    fn warn_of_older(
-        &self,
-        contents: &Contents,
-        outcomes: &BTreeMap<String, outlive_backup::Result<Outcome>>,
-        warn: impl Fn(&str),
-    ) {
-        let Some(at_ms) = self.at_ms() else { return };
-        for (name, outcome) in outcomes {
-            if let Ok(Outcome::Restored(restored)) = outcome
-                && restored.at_ms < at_ms
-                && let Ok(catalog) = contents.region(name)
-                && let Err(Error::NoSuchTime {
-                    after_ms: Some(after_ms),
-                    ..
-                }) = Restore::at(&catalog, Some(at_ms))
-            {
-                warn(&format!(
-                    "{name} has its state of {}, and the next stored one is of {}: `outlive backup ls` lists the times that all regions have",
-                    time(restored.at_ms),
-                    time(after_ms)
-                ));
-            }
-        }
     }
 
     /// The word for an outcome, and the time that the region has.
@@ -348,11 +321,10 @@ impl RestoreCommand {
     }
 }
 
-/// The first time after this one that restores all regions.
-fn next_whole_ms(contents: &Contents, at_ms: u64) -> Option<u64> {
-    let stretches = contents.site_stretches().ok()?;
-    stretches
-        .iter()
-        .map(|it| it.from_ms)
-        .find(|from_ms| *from_ms > at_ms)
+/// The last time before this one that restores all regions, and the first after it.
+fn nearest_whole_times(contents: &Contents, at_ms: u64) -> impl Iterator<Item = u64> {
+    let stretches = contents.site_stretches().unwrap_or_default();
+    let before = stretches.iter().map(|it| it.until_ms).rfind(|it| *it < at_ms);
+    let after = stretches.iter().map(|it| it.from_ms).find(|it| *it > at_ms);
+    before.into_iter().chain(after)
 }

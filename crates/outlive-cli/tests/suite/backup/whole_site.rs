@@ -507,11 +507,20 @@ fn each_printed_or_listed_time_restores_all_regions_as_of_then() {
             assert!(state == day && !said.contains("lacks"), "{day}: {state} {said}");
         }
     }
-    let (state, said) = restore(listed[1][0] - 1);
-    assert!(
-        state == "monday" && said.contains("the next stored one"),
-        "{said}"
+    let (new, in_gap) = (&World::new(), listed[1][0] - 1);
+    let _server = new.serve();
+    let restore = format!(
+        "restore ~/site --all --at @{}.{:03}",
+        in_gap / 1000,
+        in_gap % 1000
     );
+    let refused = out.run(new, &restore);
+    assert!(
+        refused.code != 0 && refused.stderr.matches("use --at").count() == 2,
+        "{}",
+        refused.stderr
+    );
+    assert_ne!(new.run(&["region", "show", "empty"]).code, 0);
 }
 
 #[test]
