@@ -33,7 +33,7 @@ from torch.distributed.checkpoint.storage import StorageReader, StorageWriter, W
 from torch.futures import Future
 
 import outlive
-from outlive import _room
+from outlive import _exactness, _room
 from outlive._checkpoint import _claim, _group, _metadata, _shelf
 from outlive._checkpoint._metadata import Place
 from outlive._closing import Closing
@@ -320,11 +320,21 @@ class Reader(_Checkpoint, StorageReader):
     """
 
     def __init__(
-        self, name: str, *, session: outlive.Session | None = None, step: int | None = None
+        self,
+        name: str,
+        *,
+        session: outlive.Session | None = None,
+        step: int | None = None,
+        exact: bool = True,
     ) -> None:
-        """Read the checkpoint of this name: the step that was saved last, or one of `steps`."""
+        """Read the checkpoint of this name: the step that was saved last, or one of `steps`.
+
+        Torch loads only what the given state already has, and a new optimizer has no moments. So a
+        load with an optimizer fails if it would leave out saved values below any of its keys. With
+        `exact=False` it only warns.
+        """
         super().__init__(name, session)
-        self._step = step
+        self._step, self._exact = step, exact
         self._metadata: Metadata | None = None
         self._last_job = ""
         self._sequence = 0
@@ -370,6 +380,14 @@ class Reader(_Checkpoint, StorageReader):
         if len({plan.storage_data for plan in plans}) > 1:
             message = f"checkpoint {self.name} was replaced while the ranks opened it: load again"
             raise outlive.NotFound(message)
+        assert self._metadata is not None  # noqa: S101
+        if left_out := _left_out_of_resume(self._metadata, plans):
+            message = (
+                f"this load of {self.name} would leave out {len(left_out)} saved values, such as "
+                f"{left_out[0]}, since the given state has no place for them: take an optimizer's "
+                "state from `torch.distributed.checkpoint.state_dict.get_state_dict`"
+            )
+            _exactness.object_to(message, exact=self._exact)
         return plans
 
     def read_data(self, plan: LoadPlan, planner: LoadPlanner) -> Future[None]:
@@ -435,6 +453,23 @@ class Reader(_Checkpoint, StorageReader):
             return Stored(place.begin, dtype, ())
         skipped = item.storage_offsets[0] * math.prod(sizes[1:]) * dtype.itemsize
         return Stored(place.begin + skipped, dtype, (item.lengths[0], *sizes[1:]))
+
+
+def _left_out_of_resume(metadata: Metadata, plans: list[LoadPlan]) -> list[str]:
+    """Return what no rank asks for below the loaded keys, if an optimizer is among them."""
+    paths = metadata.planner_data if isinstance(metadata.planner_data, dict) else {}
+    asked = {item.storage_index.fqn for plan in plans for item in plan.items}
+    # Any other load may select what it needs, such as the weights for an evaluation.
+    if not any("param_groups" in paths.get(name, ()) for name in asked):
+        return []
+    keys = {paths[name][0] for name in asked if name in paths}
+    return [
+        name
+        for name, saved in metadata.state_dict_metadata.items()
+        if name not in asked and name in paths and paths[name][0] in keys
+        # No rank reads a tensor without elements.
+        if not isinstance(saved, TensorStorageMetadata) or saved.size.numel()
+    ]
 
 
 def _warn_if_overtaking(name: str) -> None:

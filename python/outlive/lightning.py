@@ -103,15 +103,20 @@ class CheckpointIO(pl.plugins.CheckpointIO):
         session: outlive.Session | None = None,
         copies: int = 0,
         take_over: bool = False,
+        exact: bool = True,
     ) -> None:
         """Keep checkpoints under this name, on so many units as `copies` says.
 
         `take_over` writes them even if another job has done so since this process last did, and
         replaces those whose files this host lacks.
+
+        A Trainer that would not go on exactly from its checkpoint, as with another batch size
+        within an epoch, raises `outlive.Invalid`. With `exact=False` it only warns.
         """
         _versions.require(pl, _versions.LIGHTNING)
         super().__init__()
         self.name = name
+        self.exact = exact
         self.session = session or outlive.connect()
         self._claim = _claim.Claim(
             self.session, name, _last_job, copies=copies, take_over=take_over
@@ -444,7 +449,7 @@ def _equip(kind: Any) -> None:  # noqa: ANN401
         if isinstance(plugin, CheckpointIO):
             if _ASYNCHRONOUS in kinds:
                 raise outlive.Invalid(_NOT_ASYNCHRONOUS)
-            trainer.callbacks.insert(0, _Callback())
+            trainer.callbacks.insert(0, _Callback(exact=plugin.exact))
 
     kind.__init__ = initialize
 

@@ -309,6 +309,7 @@ class Run(Closing):
         copies: int = 0,
         lend: bool = False,
         restore_random: bool = True,
+        exact: bool = True,
         group: object = None,
         session: outlive.Session | None = None,
         **parts: object,
@@ -317,6 +318,9 @@ class Run(Closing):
 
         A value that cannot be saved raises `TypeError`. A `state_dict()` of your own may have
         side effects, so only a save calls it, and then raises that.
+
+        A run that could not resume exactly raises `outlive.Invalid`: if it lacks its optimizer's
+        scheduler or weights, or was saved with other parts. With `exact=False` it only warns.
 
         `step` goes back to one of `steps`, and gives up all later ones. If one of those is pinned,
         that needs `abandon_pins`. Only the step that was saved last has `notes`.
@@ -366,8 +370,8 @@ class Run(Closing):
         self.notes: list[dict[str, Any]] = []
         """What was noted since the last save, if the run goes on."""
         self.session = session or outlive.connect()
-        self._parts = self._make_parts(_parts.with_scalers(parts))
-        self._parts.warn_of_omissions(name)
+        self._parts = self._make_parts(_parts.with_scalers(parts), exact=exact)
+        self._parts.refuse_omissions(name)
         self._has_saved = self._has_skipped = False
         self._ended: outlive.Error | None = None
         self._is_fenced = False
@@ -512,8 +516,8 @@ class Run(Closing):
             )
             warnings.warn(message, stacklevel=3)
 
-    def _make_parts(self, parts: dict[str, object]) -> _parts.Parts:
-        return _parts.Parts(parts)
+    def _make_parts(self, parts: dict[str, object], *, exact: bool) -> _parts.Parts:
+        return _parts.Parts(parts, exact=exact)
 
     def _checked(self, step: int) -> int:
         step = operator.index(step)

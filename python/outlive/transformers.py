@@ -76,7 +76,10 @@ def resume(
     If the sampler has a generator of its own, pass that as a part, or the `Sampler` if it has a
     `state_dict`. These return to the epoch's beginning while the Trainer skips what it has seen.
     Loaders, iterable datasets and torchdata's samplers would skip twice, and are refused as parts.
-    Another `seed` gives other batches, as with the Trainer's checkpoints, and a warning.
+
+    A resume that would repeat or omit samples raises `outlive.Invalid`, here or in `train`: with
+    another batch size, seed or length of the data, or a sampler that does not repeat its order.
+    With `exact=False` it warns, and goes on as from a checkpoint of the Trainer.
     """
     _versions.require(transformers, _versions.TRANSFORMERS)
     if every is not None and every < 1:
@@ -148,7 +151,8 @@ class _Callback(TrainerCallback):
         # The step and the best step that were last offered to the run.
         self._offered: tuple[int, int | None] | None = None
         self.folder = _folder.Temporary(trainer.args, name)
-        self._part = part = _Trained(trainer)
+        self._exact = options.get("exact", True)
+        self._part = part = _Trained(trainer, exact=self._exact)
         group = dist.group.WORLD if trainer.args.world_size > 1 else False
         # The Trainer seeds its sampler from the present random numbers, and loads the saved later.
         with _parts.same_random():
@@ -252,14 +256,18 @@ class _Callback(TrainerCallback):
         self._part.added.begin_training(self._run, self._given, keeps=self._keeps_files)
         if self._part.batches:
             self._part.batches.close()
+            # With `auto_find_batch_size`, the program has asked for these other batches.
+            self._exact = self._exact and not self._retries
         if _skips_data(self._trainer):
-            self._part.batches = _order.follow_loader(self._trainer, self._of_loader)
+            self._part.batches = _order.follow_loader(
+                self._trainer, self._of_loader, exact=self._exact
+            )
         self._load_parts_again()
         if self._finish and self._finish.skipped_epochs and self.folder.name:
             state.num_train_epochs = self._finish.skipped_epochs
             self._trainer._load_rng_state(self.folder.name)  # noqa: SLF001
         elif step:
-            _order.warn_of_lost_place(self._trainer, self._run.name)
+            _order.refuse_lost_place(self._trainer, self._run.name, exact=self._exact)
 
     def before_epoch(self) -> None:
         self._epoch_has_steps = False
@@ -273,7 +281,7 @@ class _Callback(TrainerCallback):
         self._epoch_has_steps = True
         if self._part.batches:
             self._part.batches.end_replay()
-        self._part.order.end_skipping(self._run.name, self._run.parts)
+        self._part.order.end_skipping(self._run.name, self._run.parts, self._part.batches)
         if self._had_batches and self._trainer.state.global_step == self._first_step:
             self._run.parts.load_changed()
         self._save_if_due(has_batches=True)

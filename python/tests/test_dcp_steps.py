@@ -576,3 +576,29 @@ def test_what_holds_the_older_steps_back_is_named(writer, recwarn):
         for value in (0.0, 0.0, 0.0, -torch.inf):
             dcp.save({"mask": torch.full((2,), value)}, storage_writer=each)
     assert sum("infinities in mask" in str(warning.message) for warning in recwarn) == 1
+
+
+def test_a_load_that_would_leave_out_an_optimizers_moments_is_refused(session, name, writer):
+    def new():
+        model = torch.nn.Linear(2, 1)
+        model(torch.ones(2)).backward()
+        return {"model": model, "optimizer": torch.optim.Adam(model.parameters())}
+
+    def load(state, **options):
+        dcp.load(state, storage_reader=outlive.dcp.Reader(name, session=session, **options))
+
+    first = new()
+    first["optimizer"].step()
+    with writer() as saving:
+        dcp.save(first, storage_writer=saving)
+    with pytest.raises(dcp.CheckpointException, match=r"leave out 6 saved values") as raised:
+        load(new())
+    assert isinstance(raised.value.failures[0][0], outlive.Invalid)
+    with pytest.warns(UserWarning, match="leave out 6"):
+        load(new(), exact=False)
+    load({"model": {"bias": (bias := torch.zeros(1))}})
+    assert torch.equal(bias, first["model"].bias)
+    (second := new())["optimizer"].step()
+    second["optimizer"].step()
+    load(second)
+    torch.testing.assert_close(*(it["optimizer"].state_dict()["state"] for it in (first, second)))

@@ -11,11 +11,13 @@ import pytest
 import outlive
 
 lightning = pytest.importorskip("lightning")
+stateful = pytest.importorskip("torchdata.stateful_dataloader")
 
 import torch  # noqa: E402
 from lightning.pytorch.callbacks import ModelCheckpoint  # noqa: E402
 from loaders import Noisy, noise  # noqa: E402
 from optimizers import Mixed  # noqa: E402
+from torch.utils.data import DataLoader  # noqa: E402
 
 import outlive.lightning  # noqa: E402
 
@@ -49,9 +51,9 @@ class Module(lightning.LightningModule):
 
 @pytest.fixture
 def fit(session, name, tmp_path):
-    def fit(loader, saving=None, *, crash_at=None, order=1, validates=False):
+    def fit(loader, saving=None, *, crash_at=None, order=1, validates=False, exact=True, **more):  # noqa: PLR0913
         lightning.seed_everything(1)
-        plugin = saving and outlive.lightning.CheckpointIO(name, session=session)
+        plugin = saving and outlive.lightning.CheckpointIO(name, session=session, exact=exact)
         trainer = lightning.Trainer(
             plugins=plugin,
             callbacks=saving and [ModelCheckpoint(tmp_path, **saving)],
@@ -61,6 +63,7 @@ def fit(session, name, tmp_path):
             logger=False,
             enable_progress_bar=False,
             enable_model_summary=False,
+            **more,
         )
         module = Module(crash_at, order)
         validation = torch.utils.data.DataLoader(Noisy(2)) if validates else None
@@ -139,9 +142,62 @@ def test_a_sampler_that_keeps_its_own_place_does_not_skip_twice(fit):
         return lambda: torch.utils.data.DataLoader(data, sampler=Placed(place))
 
     fit(loader(0), {"every_n_train_steps": 1}, crash_at=2)
-    with pytest.warns(UserWarning, match="no batch is skipped"):
-        resumed = fit(loader(2), {"every_n_train_steps": 1}, crash_at=5)
+    with pytest.raises(outlive.Invalid, match="does not repeat the order"):
+        fit(loader(2), {"every_n_train_steps": 1})
+    with pytest.warns(UserWarning, match="does not repeat the order"):
+        resumed = fit(loader(2), {"every_n_train_steps": 1}, crash_at=5, exact=False)
     assert [x[0][0] for _, x, _ in resumed.seen] == [2, 3, 4]
+
+
+class Stream(torch.utils.data.IterableDataset):
+    def __init__(self, first=0):
+        self.first = first
+
+    def __iter__(self):
+        return ({"x": torch.full((4,), float(at))} for at in range(self.first, 5))
+
+
+def test_a_stream_that_keeps_its_own_place_does_not_skip_twice(fit):
+    saving = {"every_n_train_steps": 1}
+    fit(lambda: DataLoader(Stream()), saving, crash_at=2)
+    with pytest.raises(outlive.Invalid, match="does not repeat the order"):
+        fit(lambda: DataLoader(Stream(2)), saving)
+    resumed = fit(lambda: DataLoader(Stream(2)), saving, crash_at=5, exact=False)
+    assert [x[0][0] for _, x, _ in resumed.seen] == [2, 3, 4]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "says"),
+    [
+        (lambda: DataLoader(Noisy(9), 2), lambda: DataLoader(Noisy(9), 3), "num_training_batches"),
+        (lambda: DataLoader(Noisy(9), 2), lambda: DataLoader(Noisy(9), 8), "num_training_batches"),
+        (lambda: DataLoader(Noisy(9), 2, num_workers=2, in_order=False), None, "in_order"),
+        (lambda: iter([{"x": torch.ones(1, 4)}] * 9), None, "would begin again"),
+        (lambda: stateful.StatefulDataLoader(Stream()), None, "fetched the next batch"),
+    ],
+)
+def test_an_epoch_that_cannot_go_on_as_it_was_is_refused(fit, first, second, says):
+    fit(first, {"every_n_train_steps": 1}, crash_at=2)
+    with pytest.raises(outlive.Invalid, match=says):
+        fit(second or first, {"every_n_train_steps": 1})
+
+
+def test_a_checkpoint_that_lacks_gradients_is_refused(fit):
+    saving = {"save_on_train_epoch_end": False}
+    options = {"validates": True, "val_check_interval": 3, "accumulate_grad_batches": 2}
+    fit(lambda: DataLoader(Noisy(9), 2), saving, crash_at=2, **options)
+    with pytest.raises(outlive.Invalid, match="lacks the gradients"):
+        fit(lambda: DataLoader(Noisy(9), 2), saving, **options)
+
+
+def test_a_checkpoint_that_lacks_part_of_a_monitored_mean_is_refused(fit, monkeypatch):
+    monkeypatch.setattr(
+        Module, "on_train_batch_end", lambda it, *_: it.log("mean", 1.0, on_epoch=True)
+    )
+    saving = {"every_n_train_steps": 1, "monitor": "mean_epoch", "save_top_k": -1}
+    fit(lambda: DataLoader(Noisy(9), 2), saving, crash_at=7)
+    with pytest.raises(outlive.Invalid, match="monitored metric mean_epoch"):
+        fit(lambda: DataLoader(Noisy(9), 2), saving)
 
 
 def test_each_rank_resumes_its_own_numbers_and_batches(server, name, tmp_path):

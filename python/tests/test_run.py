@@ -192,6 +192,12 @@ def test_a_save_within_an_accumulation_warns(session, name):
             run.save(1)
         with accelerator.accumulate(model), warnings.catch_warnings(action="error"):
             run.save(2)
+        with accelerator.accumulate(model):
+            assert not run.maybe_save(3, last=None)
+        with accelerator.accumulate(model):
+            run.save(3)
+    with pytest.raises(outlive.Invalid, match="gradients were accumulated"):
+        outlive.torch.Run(name, session=session, model=model, optimizer=optimizer, step=1)
 
 
 def test_a_weight_may_have_any_attribute(session, name):
@@ -278,17 +284,88 @@ def test_a_state_dict_with_side_effects_is_called_only_by_save(session, name):
 
 
 @pytest.mark.filterwarnings("error::UserWarning")
-def test_what_an_optimizer_needs_and_no_part_holds_is_named(session, name):
+@pytest.mark.parametrize("kind", ["LinearLR", "ReduceLROnPlateau"])
+def test_what_an_optimizer_needs_and_no_part_holds_is_refused(session, name, kind):
     model, scale = torch.nn.Linear(2, 1), torch.nn.ParameterList([torch.ones(7)])
     optimizer = torch.optim.SGD([*model.parameters(), *scale])
-    scheduler = torch.optim.lr_scheduler.StepLR(optimizer, 3)
+    scheduler = getattr(torch.optim.lr_scheduler, kind)(optimizer)
 
     def make(**parts):
         outlive.torch.Run(name, session=session, model=model, optimizer=optimizer, **parts).close()
 
-    with pytest.warns(UserWarning, match=r"1 of the weights .* \(7,\)"):
+    with pytest.raises(outlive.Invalid, match=r"1 of the weights .* \(7,\)"):
         make(scheduler=scheduler)
-    with pytest.warns(UserWarning, match="does not keep the scheduler"):
+    with pytest.raises(outlive.Invalid, match="does not keep the scheduler"):
         make(scale=scale)
+    assert name not in [region.name for region in session.regions()]
+    with pytest.warns(UserWarning, match="does not keep the scheduler"):
+        make(scale=scale, exact=False)
     make(scale=scale, scheduler=scheduler)
     make(both=Value([scale.state_dict(), scheduler.state_dict()]))
+
+
+@pytest.mark.parametrize("holder", ["part", "sequence", "own part", "other part", "none"])
+def test_a_resume_is_refused_unless_it_loads_the_scheduler(session, name, holder):
+    class App:
+        def __init__(self, scheduler):
+            self.scheduler = scheduler
+
+        def state_dict(self):
+            return self.scheduler.state_dict()
+
+        def load_state_dict(self, state):
+            self.scheduler.load_state_dict(state)
+
+    def job(until):
+        model, kinds = torch.nn.Linear(2, 1), torch.optim.lr_scheduler
+        optimizer, scheduler, parts = torch.optim.SGD(model.parameters(), lr=1), None, {}
+        if holder != "none":
+            scheduler = kinds.LambdaLR(optimizer, lambda step: 1 / (1 + step))
+            if holder == "sequence":
+                scheduler = kinds.SequentialLR(optimizer, [scheduler], [])
+            parts = {
+                "it": {"own part": App(scheduler), "other part": Value()}.get(holder, scheduler)
+            }
+        with outlive.torch.Run(
+            name, session=session, model=model, optimizer=optimizer, **parts
+        ) as run:
+            scheduler = scheduler or kinds.StepLR(optimizer, 1)
+            for step in range(run.step, until):
+                optimizer.step()
+                scheduler.step()
+                run.save(step + 1)
+        return optimizer.param_groups[0]["lr"]
+
+    job(2)
+    if holder in ("other part", "none"):
+        with pytest.raises(outlive.Invalid, match="does not keep the scheduler"):
+            job(3)
+    else:
+        assert job(3) == 1 / 4
+
+
+def test_a_loop_may_compute_its_learning_rate_itself(session, name):
+    for step in (1, 2):
+        model = torch.nn.Linear(2, 1)
+        optimizer = torch.optim.SGD([{"params": model.parameters(), "initial_lr": 0.1}])
+        with outlive.torch.Run(name, session=session, model=model, optimizer=optimizer) as run:
+            run.save(run.step + 1)
+        assert run.step == step
+
+
+def test_other_parts_are_accepted_only_by_the_option(session, name):
+    with outlive.torch.Run(name, session=session, kept=Value(1), dropped=Value(2)) as run:
+        run.save(1)
+    parts = {"kept": Value(), "added": Value(3)}
+    with pytest.raises(outlive.Invalid, match=r"other parts.*exact=False"):
+        outlive.torch.Run(name, session=session, **parts)
+    with pytest.warns(UserWarning, match="other parts"):
+        outlive.torch.Run(name, session=session, exact=False, **parts).close()
+    assert [part.value for part in parts.values()] == [1, 3]
+
+
+def test_a_loader_that_delivers_out_of_order_is_refused(session, name):
+    loaders = pytest.importorskip("torchdata.stateful_dataloader")
+    loader = loaders.StatefulDataLoader(range(4), num_workers=2, in_order=False)
+    with pytest.raises(outlive.Invalid, match="in_order"):
+        outlive.torch.Run(name, session=session, loader=loader)

@@ -278,30 +278,15 @@ def test_a_gpu_copies_between_two_steps_while_the_host_goes_on(region, gpu):
     assert gpu.allocated == 2, "pinned memory is used again"
 
 
-def test_only_the_optimizer_waits_for_the_copy_of_what_a_gpu_lends(region, gpu):
+def test_a_replayed_graph_cannot_tear_a_state_that_is_lent(region, gpu):
     state = ones()
-    staged = Staging(lambda _: gpu).stage(state, among([state["weight"]]))
-    saving = staged.begin_save(region)
-    gpu.add(state["buffer"])
-    gpu.compute.run()
-    assert gpu.copied == 1, "the forward pass has waited only for the buffer"
-    staged.before_change()
-    gpu.add(state["weight"])
+    saving = Staging(lambda _: gpu).stage(state, everything).begin_save(region)
+    # A graph runs no optimizer's hook, and moves no version counter.
+    gpu.compute.work.append(lambda: state["weight"].data.add_(1))
     gpu.compute.run()
     Gpu.host_may_wait.set()
     saving.wait()
     assert sums(region) == [1, 1]
-
-
-def test_a_change_of_what_a_gpu_lends_fails_the_save(region, gpu):
-    state = ones()
-    saving = Staging(lambda _: gpu).stage(state, everything).begin_save(region)
-    gpu.add(state["weight"])
-    gpu.compute.run()
-    Gpu.host_may_wait.set()
-    with pytest.raises(outlive.Changed, match="weight was lent"):
-        saving.wait()
-    assert sums(region) == [0]
 
 
 def test_lent_memory_outlives_a_move_to_shared_memory():

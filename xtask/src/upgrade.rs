@@ -45,6 +45,15 @@ const INTENDED_DIFFERENCES: &[&str] = &[
     // They replace or count private parts of a run.
     "tests/test_run_interruptions.py::test_a_cell_that_runs_again_continues_and_frees_the_old_run",
     "tests/test_run_kills.py",
+    // They expect a warning where a resume that is not exact is now refused.
+    "tests/test_run.py::test_what_an_optimizer_needs_and_no_part_holds_is_named",
+    "tests/trainer/test_order.py::test_a_new_seed_counts_as_with_the_trainers_checkpoint",
+    "tests/trainer/test_order.py::test_a_part_that_hides_the_samplers_generator_is_named",
+    "tests/trainer/test_order.py::test_a_stream_in_which_the_trainer_loses_its_place_is_named",
+    "tests/trainer/test_resume.py::test_old_versions_of_transformers_are_refused_or_named",
+    // A GPU's tensors are never lent.
+    "tests/test_staging.py::test_a_change_of_what_a_gpu_lends_fails_the_save",
+    "tests/test_staging.py::test_only_the_optimizer_waits_for_the_copy_of_what_a_gpu_lends",
     // No part has an option's name, and only a save calls a `state_dict` of the program.
     "tests/test_run.py::test_a_part_may_have_the_name_of_an_option",
     "tests/test_run.py::test_what_cannot_be_kept_is_refused_before_there_is_a_region",

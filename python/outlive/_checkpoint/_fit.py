@@ -1,7 +1,8 @@
 """Adds to a Lightning Trainer's checkpoints what it needs to go on as if it had never stopped.
 
-That is each rank's random numbers and place in the data, and the layouts of its optimizers. They
-are one tensor of bytes for each rank, which any Trainer can load and one without Outlive ignores.
+That is each rank's random numbers and place in the data, the layouts of its optimizers, and what
+the loop had left to do. They are one tensor of bytes for each rank, which any Trainer can load and
+one without Outlive ignores.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from typing import TYPE_CHECKING, Any
 import torch
 import torch.distributed as dist
 
+from outlive import _exactness
+from outlive._checkpoint._tail import Done, Tail
 from outlive._run import _batches, _optimizers, _parts, _ranks
 from outlive._run._replacing import replaced
 from outlive._state import _image
@@ -32,7 +35,9 @@ _saves = itertools.count()
 class Fit:
     """The hooks of a callback. Between two fits it holds only values, so that it can be pickled."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, exact: bool) -> None:
+        self._exact = exact
+        self._tail: Tail | None = None
         self._undo: contextlib.ExitStack | None = None
         self._is_starting = False
         # What the loaded checkpoint has for this rank, until the training goes on.
@@ -47,7 +52,7 @@ class Fit:
         self._end()
         self._undo, self._is_starting = contextlib.ExitStack(), True
         self._saved, self._ended = {}, None
-        loop = trainer.fit_loop
+        self._tail, loop = Tail(trainer, self._undo), trainer.fit_loop
         for owner, method, instead in (
             (trainer.strategy, "load_optimizer_state_dict", self._load_optimizers),
             # Lightning calls this just before it makes the first iterator of new loaders.
@@ -66,17 +71,29 @@ class Fit:
         is_own = len(states) == trainer.world_size and states[trainer.global_rank] is not None
         image = states[trainer.global_rank if is_own else 0]
         self._saved = _image.decode(bytearray(image.cpu().numpy()), own=True)
+        if self._tail and "tail" in self._saved:
+            self._tail.load(self._saved["tail"])
+        for loss in self._saved.get("losses", []):
+            _exactness.object_to(f"the checkpoint lacks {loss}", exact=self._exact)
         if not is_own:
-            self._saved = {"optimizers": self._saved["optimizers"]}
-            message = (
-                f"the checkpoint has neither random numbers nor a place in the data for rank "
-                f"{trainer.global_rank} of {trainer.world_size}, so an unfinished epoch repeats "
-                "samples: resume with as many ranks as have saved it"
-            )
-            warnings.warn(message, stacklevel=2)
+            self._saved = {"optimizers": self._saved["optimizers"], "has_other_ranks": True}
 
     def on_fit_start(self, *_: object) -> None:
         self._is_starting = False
+
+    def on_train_epoch_start(self, *_: object) -> None:
+        self._note(Done.OTHER)
+
+    def on_train_batch_start(self, *_: object) -> None:
+        self._note(Done.OTHER)
+
+    def on_validation_end(self, trainer: Any, _module: object) -> None:  # noqa: ANN401
+        if not trainer.sanity_checking:
+            self._note(Done.VALIDATION)
+
+    def on_train_epoch_end(self, trainer: Any, _module: object) -> None:  # noqa: ANN401
+        is_complete = trainer.fit_loop.epoch_loop._num_ready_batches_reached()  # noqa: SLF001
+        self._note(Done.EPOCH_HOOKS if is_complete else Done.OTHER)
 
     def on_save_checkpoint(self, trainer: Any, module: object, checkpoint: dict[str, Any]) -> None:  # noqa: ANN401
         if self._ended is None:
@@ -89,6 +106,14 @@ class Fit:
             "unfinished": progress.ready - progress.processed,
             "optimizers": [_optimizers.Layout().of(it, {"": module}) for it in trainer.optimizers],
         }
+        if self._tail:
+            fetcher = trainer.fit_loop._data_fetcher  # noqa: SLF001
+            state |= {
+                "tail": self._tail.state(),
+                "losses": self._tail.losses(),
+                "ahead": len(getattr(fetcher, "batches", ())),
+                "settings": _settings(trainer),
+            }
         images = _gather(b"".join(_image.encode(state)), trainer)
         checkpoint[_KEY] = [
             it and torch.frombuffer(bytearray(it), dtype=torch.uint8) for it in images
@@ -100,7 +125,12 @@ class Fit:
     def teardown(self, *_: object, **__: object) -> None:
         self._end()
 
+    def _note(self, done: Done) -> None:
+        if self._tail:
+            self._tail.done = done
+
     def _end(self) -> None:
+        self._tail = None
         if self._batches and self._ended is not None:
             self._ended = self._loader_states()
         self._leave_loaders()
@@ -127,10 +157,9 @@ class Fit:
         self._leave_loaders()
         saved = self._saved.get("loaders", {})
         for at, loader in enumerate(trainer.fit_loop._combined_loader.flattened):  # noqa: SLF001
-            if _batches.is_plain(loader) and not (
-                _batches.is_stream(loader) or _batches.of(loader)
-            ):
-                self._batches[at] = batches = _batches.ShuffledBatches(saved.get(at), loader)
+            if _batches.is_plain(loader) and not _batches.of(loader):
+                batches = _batches.ShuffledBatches(saved.get(at), loader, exact=self._exact)
+                self._batches[at] = batches
                 # An undisturbed run makes its iterators after the hooks that begin the epoch.
                 batches.is_held, batches.is_training = at in saved, lambda: trainer.training
                 batches.follow(loader)
@@ -158,17 +187,73 @@ class Fit:
         begin(fetcher)
         progress = trainer.fit_loop.epoch_loop.batch_progress
         done = progress.current.ready
-        if done and (done >= trainer.num_training_batches or progress.is_last_batch):
-            # Only the end of the saved epoch is left.
-            return
-        saved, self._saved = self._saved, {}
-        if done and "random" in saved:
+        if done and "random" in self._saved:
             # Some versions have called the hooks that begin an epoch again.
-            _parts.set_random(saved["random"])
-        for at, batches in self._batches.items():
-            if done and at in saved.get("loaders", {}):
-                batches.go_on_at(max(saved["loaders"][at]["count"] - saved["unfinished"], 0))
-            batches.release()
+            _parts.set_random(self._saved.pop("random"))
+        is_within = done and not progress.is_last_batch
+        if is_within and self._saved and (why := _why_place_is_lost(trainer, self._saved)):
+            message = f"the checkpoint is within an epoch, which cannot go on as it was: {why}"
+            _exactness.object_to(message, exact=self._exact)
+        # Otherwise only the end of the saved epoch is left.
+        if not done or (is_within and done < trainer.num_training_batches):
+            saved, self._saved = self._saved, {}
+            self._release_loaders(fetcher, saved if done else {})
+        if self._tail:
+            self._tail.finish_batch(fetcher)
+
+    def _release_loaders(self, fetcher: Any, saved: dict[str, Any]) -> None:  # noqa: ANN401
+        """Start the loaders that have waited, at their places if `saved` has those."""
+        held = [batches for batches in self._batches.values() if batches.is_held]
+        for at, state in saved.get("loaders", {}).items():
+            if at in self._batches:
+                unused = saved["unfinished"] + saved.get("ahead", 0)
+                self._batches[at].go_on_at(max(state["count"] - unused, 0))
+        if not held or fetcher.length is not None:
+            for batches in held:
+                batches.release()
+            return
+        for batches in held:
+            batches.is_held = False
+        # The saved job had fetched its next batch already, with the draws of that moment.
+        with _parts.same_random() if saved.get("ahead") else contextlib.nullcontext():
+            iter(fetcher)
+        for batches in held:
+            batches.end_replay()
+
+
+def _settings(trainer: Any) -> dict[str, object]:  # noqa: ANN401
+    loaders = getattr(trainer.fit_loop._combined_loader, "flattened", [])  # noqa: SLF001
+    streams = [it for it in loaders if _batches.is_plain(it) and _batches.is_stream(it)]
+    return {
+        "num_training_batches": trainer.num_training_batches,
+        "num_workers": [it.num_workers for it in streams],
+    }
+
+
+def _why_place_is_lost(trainer: Any, saved: dict[str, Any]) -> str | None:  # noqa: ANN401
+    if saved.get("has_other_ranks"):
+        return (
+            f"it has no place in the data for rank {trainer.global_rank} of {trainer.world_size}, "
+            "so resume with as many ranks as have saved it"
+        )
+    present = _settings(trainer)
+    for key, value in saved.get("settings", {}).items():
+        if present[key] != value:
+            return f"it was saved with {key}={value} and goes on with {present[key]}"
+    for at, loader in enumerate(trainer.fit_loop._combined_loader.flattened):  # noqa: SLF001
+        if not _parts.is_in_order(loader):
+            return f"it has a loader {_parts.OUT_OF_ORDER}"
+        if hasattr(loader, "state_dict") and saved.get("ahead"):
+            return (
+                "Lightning has saved the loader's state after it fetched the next batch, which is "
+                "then omitted: give the dataset a `__len__`, or use torch's plain `DataLoader`"
+            )
+        if not hasattr(loader, "state_dict") and at not in saved["loaders"]:
+            return (
+                f"it has no place of its {type(loader).__name__}, which would begin again: use "
+                "torch's plain `DataLoader`, or a loader with a `state_dict`"
+            )
+    return None
 
 
 def _gather(own: bytes, trainer: Any) -> list[bytes | None]:  # noqa: ANN401

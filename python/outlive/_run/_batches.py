@@ -17,7 +17,6 @@ import itertools
 import pickle
 import random
 import types
-import warnings
 import weakref
 import zlib
 from typing import TYPE_CHECKING, Any
@@ -26,8 +25,10 @@ import numpy as np
 import torch
 from torch.utils.data import DataLoader, IterableDataset
 
+from outlive import _exactness
 from outlive._run import _parts
 from outlive._run._replacing import replaced
+from outlive._state import _image
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -58,7 +59,7 @@ def of(loader: object) -> Batches | None:
 class Batches:
     """Follows the epochs of one loader, and continues the saved one."""
 
-    def __init__(self, saved: dict[str, Any] | None, *, ahead: int = 0) -> None:
+    def __init__(self, saved: dict[str, Any] | None, *, ahead: int, exact: bool) -> None:
         """`ahead` is how many batches the training may have fetched and not used at a save."""
         self.is_held = False
         """Whether a new iterator waits for `release`."""
@@ -66,7 +67,11 @@ class Batches:
         """Tells the training's iterators from others over the same loader."""
         self.next_random: object = None
         """The generators' state for the first batch that is new, if nothing draws before it."""
-        self._ahead = ahead
+        self.has_compared_order = False
+        """Whether a resumed epoch's first batch was compared with the saved one."""
+        self._ahead, self._exact = ahead, exact
+        # What a sampler may draw from when it is iterated and at its first batch, and that batch.
+        self._order: dict[str, Any] = {}
         self._undo = contextlib.ExitStack()
         # Until the first epoch begins.
         self._saved = saved or {}
@@ -75,7 +80,7 @@ class Batches:
         # The saved epoch, while it is continued.
         self._resumed: dict[str, Any] = {}
         self._count = self._skipped = 0
-        self._has_old_workers = False
+        self._has_old_workers = self._is_stream = False
         self._workers: list[bytes | None] = []
         # By the number of the batch: the states of the workers, or that of this process.
         self._before: dict[int, list[bytes | None]] = {}
@@ -125,6 +130,7 @@ class Batches:
             return self._saved
         return {
             "count": self._count,
+            "order": self._order,
             "before": {at: list(map(_unpacked, states)) for at, states in self._before.items()},
             "workers": list(map(_unpacked, self._workers)),
             "has_old_workers": self._has_old_workers,
@@ -134,7 +140,7 @@ class Batches:
         """Return torch's iterator for the next epoch."""
         saved, position, turns = self._saved, self._position, loader.num_workers or 1
         self._saved, self._position = {}, None
-        is_within = position is not None
+        is_within, self._is_stream = position is not None, is_stream(loader)
         self.begin_epoch(loader, saved if is_within else {}, has_old_workers=False)
         self._skipped = 0 if is_stream(loader) else position or 0
         self._count = self._skipped - self._skipped % turns
@@ -171,6 +177,7 @@ class Batches:
     ) -> None:
         """Forget the last epoch. `resumed` is the saved one if this continues it."""
         self._resumed, self._has_old_workers = resumed, has_old_workers
+        self._order = dict(resumed.get("order", {}))
         self._count = self._skipped = 0
         self._before = {0: list(self._workers)} if has_old_workers else {}
 
@@ -182,13 +189,38 @@ class Batches:
         self._count += 1
         if turns and not self._count % turns:
             self._before[self._count] = list(self._workers)
-        self._before.pop(self._count - self._ahead - turns - 1, None)
+        # A stream is loaded again from its beginning.
+        if (old := self._count - self._ahead - turns - 1) or not self._is_stream:
+            self._before.pop(old, None)
         return batch
 
     def _skip(self, indices: Iterator[object]) -> Iterator[object]:
         """Return an epoch's indices from the first batch that is loaded."""
+        first = list(itertools.islice(indices, 1))
+        # An object that shows its address differs in each process.
+        text = repr(first).encode()
+        if not self._repeats(None if b" at 0x" in text else zlib.crc32(text), "sampler"):
+            self._lose_place()
+        indices = itertools.chain(first, indices)
         next(itertools.islice(indices, self._count, self._count), None)
         return indices
+
+    def _repeats(self, first: int | None, source: str) -> bool:
+        """Note the checksum of an epoch's first batch. Object if the saved epoch had another."""
+        expected, self._order["first"] = self._order.get("first"), first
+        self.has_compared_order = expected is not None
+        if expected in (None, first):
+            return True
+        message = (
+            f"the {source} does not repeat the order of the saved epoch. Unless it keeps its own "
+            "place, this epoch repeats and omits samples: keep the batch size, and let it shuffle "
+            "with torch's generator, by `set_epoch`, or with a generator that is saved"
+        )
+        _exactness.object_to(message, exact=self._exact)
+        return False
+
+    def _lose_place(self) -> None:
+        """Go on although the order is another one."""
 
     def _fetch(self, fetch: Callable[[object], object], indices: object) -> object:
         is_new = self._count >= self._resumed.get("count", 0)
@@ -205,49 +237,57 @@ class Batches:
 class ShuffledBatches(Batches):
     """Also draws the saved epoch's order again, for a framework that leaves that to chance."""
 
-    def __init__(self, saved: dict[str, Any] | None, loader: Any) -> None:  # noqa: ANN401
+    def __init__(self, saved: dict[str, Any] | None, loader: Any, *, exact: bool) -> None:  # noqa: ANN401
         """Give the generators of the loader and of its sampler their saved states."""
-        super().__init__(saved, ahead=0)
+        # Lightning fetches one batch ahead if a loader has no length.
+        super().__init__(saved, ahead=int(is_stream(loader)), exact=exact)
+        self._pending: list[object] = []
         owners = (loader, loader.sampler, getattr(loader.batch_sampler, "sampler", None))
         found = (getattr(owner, "generator", None) for owner in owners)
         self._generators = [it for it in found if isinstance(it, torch.Generator)]
-        # What a sampler may draw from when it is iterated and at its first batch, and that batch.
-        self._order: dict[str, Any] = {}
         self._set_generators(self._saved.get("generators", []))
 
     def state(self) -> dict[str, Any]:
-        own = {"order": self._order, "generators": [it.get_state() for it in self._generators]}
+        own = {"generators": [it.get_state() for it in self._generators]}
         return {**own, **super().state()}
 
     def open(self, loader: Any) -> Any:  # noqa: ANN401
-        with self._undone(is_replay=self._position is not None):
-            return super().open(loader)
+        position = self._position
+        with self._undone(is_replay=position is not None):
+            inner = super().open(loader)
+            with contextlib.suppress(StopIteration):
+                while self._is_stream and self._count < (position or 0) and not self._pending:
+                    self._take(inner, is_skipped=True)
+        return inner
+
+    def next(self, inner: Iterator[Any]) -> Any:  # noqa: ANN401
+        return self._pending.pop() if self._pending else self._take(inner, is_skipped=False)
 
     def begin_epoch(
         self, loader: object, resumed: dict[str, Any], *, has_old_workers: bool
     ) -> None:
         super().begin_epoch(loader, resumed, has_old_workers=has_old_workers)
-        self._order = dict(resumed.get("order", {}))
+        self._pending = []
         self._repeat("iterated")
 
     def _skip(self, indices: Iterator[object]) -> Iterator[object]:
         with self._undone(is_replay=bool(self._skipped)):
             self._repeat("sampled")
-            first = list(itertools.islice(indices, 1))
-            expected, self._order["first"] = (
-                self._order.get("first"),
-                zlib.crc32(repr(first).encode()),
-            )
-            if self._skipped and expected != self._order["first"]:
-                # A sampler that knows its own place must not skip twice.
-                self._count = self._skipped = 0
-                message = (
-                    "the sampler does not repeat the order of the saved epoch, so no batch is "
-                    "skipped. Unless it keeps its own place, this epoch repeats and omits samples: "
-                    "let it shuffle with torch's generator, or by `set_epoch`"
-                )
-                warnings.warn(message, stacklevel=2)
-            return super()._skip(itertools.chain(first, indices))
+            return super()._skip(indices)
+
+    def _lose_place(self) -> None:
+        # A sampler that knows its own place must not skip twice.
+        self._count = self._skipped = 0
+
+    def _take(self, inner: Iterator[Any], *, is_skipped: bool) -> object:
+        if self._count or not self._is_stream:
+            return super().next(inner)
+        self._repeat("sampled")
+        batch = super().next(inner)
+        if not self._repeats(_checksum(batch), "stream") and is_skipped:
+            # Nor must such a stream.
+            self._pending.append(batch)
+        return batch
 
     def _repeat(self, moment: str) -> None:
         """Return to the numbers that this moment of the epoch had, or else note them."""
@@ -285,6 +325,9 @@ class _Iterator:
         return self
 
     def __next__(self) -> object:
+        if self._batches.is_held and self._loader is not None:
+            # Lightning fetches ahead before it knows its place, and then makes another iterator.
+            raise StopIteration
         self.start()
         return self._batches.next(self._inner)
 
@@ -328,6 +371,13 @@ class _Worker:
     def collate(self, samples: object) -> tuple[object, bytes | None]:
         batch, state = self._collate(samples), _get_random()
         return batch, None if state == self._seeded else state
+
+
+def _checksum(batch: object) -> int | None:
+    try:
+        return functools.reduce(lambda crc, part: zlib.crc32(part, crc), _image.encode(batch), 0)
+    except TypeError:
+        return None
 
 
 def _get_random() -> bytes:

@@ -17,6 +17,7 @@ from outlive._state import _filling
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
+    from outlive._state._image import Place
     from outlive._state._staging import Staged
     from outlive._steps import Kept
 
@@ -93,13 +94,13 @@ class History:
         """Return the bytes of a step."""
         return self._read().load(sequence=kept.sequence).snapshot
 
-    def state(self, kept: Kept | None, meshes: Sequence[Any]) -> Any:  # noqa: ANN401
+    def state(self, kept: Kept | None, meshes: Sequence[Any], place: Place) -> Any:  # noqa: ANN401
         """Return a step or the newest one. Its tensors are the only copy that this makes."""
 
         def read(reader: outlive.Reader) -> object:
             wanted = (kept.sequence if kept else None, None, None)
             snapshot = _contents.find(self._session, reader, self.name, wanted)
-            return _filling.load_state(reader, snapshot, meshes=meshes)
+            return _filling.load_state(reader, snapshot, meshes=meshes, place=place)
 
         # A living job may overwrite its newest step meanwhile.
         for _ in range(0 if kept else _contents.ATTEMPTS - 1):

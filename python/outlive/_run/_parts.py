@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import random
 import warnings
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import torch
+from torch.utils.data import DataLoader
 
 import outlive
-from outlive._run import _optimizers
+from outlive import _exactness
+from outlive._run import _omissions, _optimizers, _placement
 from outlive._state import _image, _shards, _staging
 
 if TYPE_CHECKING:
@@ -22,13 +25,22 @@ GENERATORS = (torch.Generator, np.random.RandomState, np.random.Generator, rando
 _READING_MODULES = ("torch.nn.", "torch.optim.", "torch.amp.", "accelerate.optimizer", "outlive.")
 # Where a part that is no module is known to hold no weights, and no scheduler unless it is one.
 _PLAIN_MODULES = ("torch.optim.", "torch.amp.", "torchdata.", "accelerate.optimizer", __name__)
+OUT_OF_ORDER = (
+    "whose workers deliver batches out of order, so that a resume repeats and omits samples: leave "
+    "`in_order` on"
+)
+_OF_STATE = ("parts", "random", "layouts", "is_accumulating")
 
 
 class Parts:
     """The objects that make up the state of a run."""
 
-    def __init__(self, parts: Mapping[str, object]) -> None:
+    ON_HOST: tuple[str, ...] = ()
+    """How the names of the entries begin that a load leaves on the host."""
+
+    def __init__(self, parts: Mapping[str, object], *, exact: bool = True) -> None:
         """Refuse a part that has no state."""
+        self.exact = exact
         self._parts = {name: _stateful(name, part) for name, part in parts.items()}
         self._given = dict(parts)
         self._meshes: list[Any] = []
@@ -49,7 +61,8 @@ class Parts:
         layouts = {
             name: it.of(optimizer, modules) for name, (optimizer, it) in self._loading.items()
         }
-        return {"parts": parts, "random": get_random(), "layouts": layouts}
+        state = {"parts": parts, "random": get_random(), "layouts": layouts}
+        return state | ({"is_accumulating": True} if self.are_accumulating() else {})
 
     def check(self) -> None:
         """Refuse what cannot be saved, as far as asking for it cannot change the training.
@@ -60,33 +73,21 @@ class Parts:
         parts = {name: it.state_dict() for name, it in self._parts.items() if _only_reads(it)}
         _image.check({"parts": parts})
 
-    def warn_of_omissions(self, name: str) -> None:
-        """Name what an optimizer depends on and no part holds. A part of the user's may hold it."""
-        parts = list(self._parts.values())
-        if not all(
-            isinstance(part, torch.nn.Module) or type(part).__module__.startswith(_PLAIN_MODULES)
-            for part in parts
-        ):
+    def refuse_omissions(self, name: str) -> None:
+        """Object to what is sure to be missing after a restart, before the training begins."""
+        for key, part in self._given.items():
+            if isinstance(part, DataLoader) and not is_in_order(part):
+                self._object(name, f"cannot keep the place of {key}, {OUT_OF_ORDER}")
+        if self._has_own_parts():
+            # These may hold anything. `load` sees whether one holds the scheduler.
             return
-        held = {id(it) for module in self._modules() for it in _own_tensors(module)}
-        scheduled = [part for part in parts if hasattr(part, "get_last_lr")]
-        for optimizer in self.optimizers():
-            weights = [weight for group in optimizer.param_groups for weight in group["params"]]
-            lacking = [it for it in weights if it.requires_grad and id(it) not in held]
-            # FSDP exchanges the weights of its modules.
-            if lacking and not any(map(_is_fsdp, self._modules())):
-                message = (
-                    f"run {name} does not keep {len(lacking)} of the weights that its optimizer "
-                    f"trains, such as one of the shape {tuple(lacking[0].size())}: pass their "
-                    "module, or a `ParameterList` of them, as a part"
-                )
-                warnings.warn(message, stacklevel=3)
-            if hasattr(optimizer.step, "_wrapped_by_lr_sched") and not scheduled:
-                message = (
-                    f"run {name} does not keep the scheduler of its optimizer, which begins anew "
-                    "after a restart: pass it as a part, as in `scheduler=scheduler`"
-                )
-                warnings.warn(message, stacklevel=3)
+        # FSDP exchanges the weights of its modules.
+        if not any(map(_is_fsdp, self._modules())) and (
+            lost := _omissions.lost_weights(self.optimizers(), self._modules())
+        ):
+            self._object(name, lost)
+        if self._other_schedulers():
+            self._object(name, _omissions.LOST_SCHEDULER)
 
     def are_accumulating(self) -> bool:
         """Tell whether accelerate has gradients that no step has applied yet."""
@@ -115,7 +116,7 @@ class Parts:
         return [name for name, part in self.targets().items() if _identities(part) & theirs]
 
     def read(self, step: Callable[..., dict[str, Any]]) -> dict[str, Any]:
-        """Return the state that `step` reads when it is given the parts' `meshes`."""
+        """Return the state that `step` reads when it is given the parts' `meshes` and `place`."""
         for module in self._modules():
             if _is_fsdp2(module):
                 module.reshard()
@@ -123,22 +124,28 @@ class Parts:
         sharded = [weight.detach() for weight in self._weights() if hasattr(weight, "device_mesh")]
         self._meshes = self._meshes or _image.meshes(sharded)
         with contextlib.suppress(_shards.NoMesh):
-            return step(meshes=self._meshes)
+            return step(meshes=self._meshes, place=self._place)
         # A part may wrap a sharded model. The load undoes what asking it sets off.
         self._meshes += _image.meshes(self.state())
-        return step(meshes=self._meshes)
+        return step(meshes=self._meshes, place=self._place)
 
     def load(self, name: str, state: dict[str, Any]) -> None:
         """Give the parts their states from a step of this run."""
         self._layouts = state.get("layouts", {})
-        other = self._parts.keys() ^ state["parts"].keys()
-        if other:
-            message = f"run {name} was saved with other parts; the difference: {sorted(other)}"
-            raise outlive.Invalid(message)
-        for key in self._parts:
-            if key not in self.changed:
-                self.changed.append(key)
-            self.give(key, state["parts"][key])
+        if other := self._parts.keys() ^ state["parts"].keys():
+            self._object(name, f"was saved with other parts; the difference: {sorted(other)}")
+        if state.get("is_accumulating"):
+            self._object(name, "was saved while gradients were accumulated, and lacks them")
+        has_own_parts, showed = self._has_own_parts(), self._show_schedulers()
+        with _omissions.unloaded(self._other_schedulers() if has_own_parts else []) as unloaded:
+            for key in filter(state["parts"].__contains__, self._parts):
+                if key not in self.changed:
+                    self.changed.append(key)
+                self.give(key, state["parts"][key])
+        # A scheduler that is made after the run shows only in the saved options of its optimizer.
+        is_made_later = self._show_schedulers() and not (showed or has_own_parts)
+        if unloaded or is_made_later:
+            self._object(name, _omissions.LOST_SCHEDULER)
 
     def give(self, key: str, state: object) -> None:
         """Let one part load its state."""
@@ -151,7 +158,7 @@ class Parts:
     def state_in(self, image: outlive.Set) -> dict[str, Any]:
         """Return what `state` gave when the image that was loaded was saved."""
         saved = _image.decode(image, meshes=self._meshes)
-        return {key: saved[key] for key in ("parts", "random", "layouts") if key in saved}
+        return {key: saved[key] for key in _OF_STATE if key in saved}
 
     def optimizers(self) -> list[torch.optim.Optimizer]:
         """Return the optimizers, without wrappers such as accelerate's."""
@@ -201,6 +208,31 @@ class Parts:
             or any(isinstance(part, _OptimizerShard) for part in self._parts.values())
         )
 
+    def _place(self, found: _image.Contents) -> dict[str, torch.device]:
+        kinds = (torch.nn.Module, torch.optim.Optimizer)
+        moving = tuple(f"parts.{key}." for key, it in self._given.items() if isinstance(it, kinds))
+        modules = (it for it in self.targets().values() if isinstance(it, torch.nn.Module))
+        weights = itertools.chain(self._weights(), *(it.parameters() for it in modules))
+        return _placement.choose(found, weights=weights, moving=moving, on_host=self.ON_HOST)
+
+    def _object(self, name: str, difference: str) -> None:
+        _exactness.object_to(f"run {name} {difference}", exact=self.exact)
+
+    def _has_own_parts(self) -> bool:
+        return not all(
+            isinstance(part, torch.nn.Module)
+            or _omissions.is_scheduler(part)
+            or type(part).__module__.startswith(_PLAIN_MODULES)
+            for part in self._parts.values()
+        )
+
+    def _show_schedulers(self) -> bool:
+        """Tell whether an optimizer has the option that a scheduler adds to it."""
+        return any("initial_lr" in group for it in self.optimizers() for group in it.param_groups)
+
+    def _other_schedulers(self) -> list[Any]:
+        return _omissions.other_schedulers(self.optimizers(), self._parts.values())
+
     def _modules(self) -> Iterator[Any]:
         for part in self._parts.values():
             if isinstance(part, torch.nn.Module):
@@ -220,8 +252,9 @@ def _only_reads(part: Any) -> bool:  # noqa: ANN401
     return (getattr(part.state_dict, "__module__", None) or "").startswith(_READING_MODULES)
 
 
-def _own_tensors(module: torch.nn.Module) -> list[torch.Tensor]:
-    return [*module.parameters(recurse=False), *module.buffers(recurse=False)]
+def is_in_order(loader: object) -> bool:
+    """Tell whether the batches that a loader has delivered are the first ones of its epoch."""
+    return bool(getattr(loader, "in_order", True)) or getattr(loader, "num_workers", 0) <= 1
 
 
 def _identities(part: object) -> set[int]:

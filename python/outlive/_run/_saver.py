@@ -17,7 +17,7 @@ from outlive._run import _termination
 from outlive._run._pace import Pace
 from outlive._run._retention import Retention
 from outlive._run._stepping import Stepping
-from outlive._state import _collector, _numbers
+from outlive._state import _collector, _image, _numbers
 from outlive._state._staging import Staging
 
 if TYPE_CHECKING:
@@ -153,7 +153,7 @@ class Saver:
 
         def stage() -> None:
             whole = {"step": step, **self.retention.head(plan), **state}
-            found.append(self._stage(parts, whole))
+            found.append(self._stage(parts, whole, back_to))
             if not in_background:
                 self._send(found[0], plan, label)
 
@@ -258,9 +258,12 @@ class Saver:
             self._warn_if_as_loaded(plan.kept[-1], step, state)
         return plan, state
 
-    def _stage(self, parts: _parts.Parts, state: dict[str, Any]) -> Staged:
+    def _stage(
+        self, parts: _parts.Parts, state: dict[str, Any], back_to: outlive.Set | None
+    ) -> Staged:
         lend = parts.lendable(self.stepping.follow(parts.optimizers())) if self._lend else None
-        staged = self._staging.stage(state, lend=lend)
+        devices = None if back_to is None else _image.recorded_devices(back_to)
+        staged = self._staging.stage(state, lend, devices=devices)
         if staged.has_loans:
             self.stepping.before_step = functools.partial(self._end_loans, staged)
         return staged
@@ -272,8 +275,7 @@ class Saver:
     def _end_loans(self, staged: Staged) -> None:
         if self.is_here:
             with self.stalling():
-                if staged.has_host_loans:
-                    self.history.background.wait()
+                self.history.background.wait()
                 staged.before_change()
 
     def _label(self, save: _steps.Save) -> str:

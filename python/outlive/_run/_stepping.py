@@ -45,9 +45,11 @@ class Stepping:
             self._hooks.pop().remove()
 
     def _begin(self, optimizer: object, *_: object) -> None:
-        if (call := self.before_step) is not None:
+        while (call := self.before_step) is not None:
             call()
-            self.before_step = None
+            # A signal handler may have saved again meanwhile.
+            if self.before_step is call:
+                self.before_step = None
         self._unfinished.add(id(optimizer))
 
     def _end(self, optimizer: object, *_: object) -> None:

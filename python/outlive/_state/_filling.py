@@ -27,13 +27,19 @@ _SEQUENCES = (list, tuple, collections.deque)
 
 @_collector.paused()
 def load_state(
-    reader: outlive.Reader, snapshot: outlive.SnapshotInfo, *, meshes: Sequence[Any] | None = None
+    reader: outlive.Reader,
+    snapshot: outlive.SnapshotInfo,
+    *,
+    meshes: Sequence[Any] | None = None,
+    place: _image.Place | None = None,
 ) -> Any:  # noqa: ANN401
     """Return the state in a snapshot, in memory of torch's own. See `_image.decode`."""
     found = contents(reader, snapshot)
     loaded = _read_tensors(reader, snapshot.sequence, list(found.entries.values()))
     tensors = dict(zip(found.entries, loaded, strict=True))
     del loaded
+    for name, device in (place(found) if place else {}).items():
+        tensors[name] = tensors[name].to(device)
     # Each is asked for once. One that is copied to other strides is then freed.
     return found.unpacker(tensors.pop, meshes).unpack(found.tree)
 

@@ -12,6 +12,7 @@ import functools
 import json
 import math
 import struct
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import torch
@@ -23,13 +24,14 @@ from outlive._state._shards import Shard
 from outlive._state._unpacking import Unpacker
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
 __all__ = [
     "DTYPES",
     "DTYPE_NAMES",
     "Contents",
     "Parts",
+    "Place",
     "Plan",
     "Shard",
     "Stored",
@@ -43,6 +45,7 @@ __all__ = [
     "outline",
     "plan",
     "raw",
+    "recorded_devices",
     "size",
     "unnamed_weights",
 ]
@@ -50,6 +53,7 @@ __all__ = [
 _TREE = "outlive.tree"
 _STATE = "outlive.state"
 _MODULES = "outlive.modules"
+_DEVICES = "outlive.devices"
 _VERSION = 2
 # Builds that know only version 1 look this name up among the tensors, and fail with it.
 _REFUSAL = json.dumps({"#": "this state has a newer format: upgrade outlive to load it"})
@@ -73,14 +77,20 @@ class Contents(NamedTuple):
     entries: dict[str, Stored]
     storages: list[Node]
     tree: Node
-    modules: str | None = None
+    modules: str | None
     """See `plan`."""
+    devices: dict[str, list[str]]
+    """The entries that were not on the host, by their devices."""
 
     def unpacker(
         self, load: Callable[[str], torch.Tensor], meshes: Sequence[Any] | None = None
     ) -> Unpacker:
         """Return what makes values of the tree's nodes. `load` returns an entry by its name."""
         return Unpacker(_memory.Storages(self.storages, load), meshes)
+
+
+Place = Callable[[Contents], dict[str, torch.device]]
+"""Chooses the devices of the entries that a load does not leave on the host."""
 
 
 @_collector.paused()
@@ -101,7 +111,13 @@ def meshes(state: object) -> list[Any]:
 
 
 @_collector.paused()
-def plan(state: object, modules: object = None, *, every_name: bool = False) -> Plan:
+def plan(
+    state: object,
+    modules: object = None,
+    *,
+    every_name: bool = False,
+    devices: Mapping[str, list[str]] | bool = False,
+) -> Plan:
     """Lay out the image of a state.
 
     `modules` is the `_metadata` of a dict of weights. It goes beside the tree, so that followers
@@ -109,6 +125,8 @@ def plan(state: object, modules: object = None, *, every_name: bool = False) -> 
 
     With `every_name`, a weight that lies within another gets an entry all the same. Only other
     tools use it: the tree does not name it, so a load ties the weights again.
+
+    With `devices`, it records where the entries are, or else what that mapping says.
     """
     packed = Packer(state)
     for name, weight in _weights(state) if every_name else ():
@@ -117,6 +135,8 @@ def plan(state: object, modules: object = None, *, every_name: bool = False) -> 
     metadata = {"format": "pt"}
     if modules is not None:
         metadata[_MODULES] = base64.b64encode(b"".join(encode(modules))).decode()
+    if places := _devices_of(packed.memory.entries) if devices is True else devices:
+        metadata[_DEVICES] = _dumps(places)
     if packed.version == 1:
         metadata[_TREE] = _dumps(packed.tree)
     else:
@@ -143,22 +163,33 @@ def encode(state: object, modules: object = None, *, every_name: bool = False) -
 
 
 @_collector.paused()
-def decode(image: Any, *, own: bool = False, meshes: Sequence[Any] | None = None) -> Any:  # noqa: ANN401
+def decode(
+    image: Any,  # noqa: ANN401
+    *,
+    own: bool = False,
+    meshes: Sequence[Any] | None = None,
+    place: Place | None = None,
+) -> Any:  # noqa: ANN401
     """Return the state in an image. Large tensors use the image's memory, unless `own`.
 
     A `DTensor` comes back on the one of `meshes` that it was saved from; without them as a `Shard`.
     """
     view = memoryview(image)
     found = contents(lambda end: bytes(view[:end]), len(view))
+    devices = place(found) if place else {}
 
     def load(name: str) -> torch.Tensor:
+        tensor = on_host(name)
+        return tensor.to(devices[name]) if name in devices else tensor
+
+    def on_host(name: str) -> torch.Tensor:
         offset, dtype, shape = found.entries[name]
         length = math.prod(shape) * dtype.itemsize
         if not length:
             return torch.empty(shape, dtype=dtype, device="cpu")
         memory = torch.frombuffer(image, dtype=torch.uint8, offset=offset, count=length)
         # A caller that keeps a small tensor would keep the whole image.
-        if own or length < SMALL_BYTES:
+        if (own and name not in devices) or length < SMALL_BYTES:
             tensor = torch.empty(shape, dtype=dtype, device="cpu")
             tensor.view(-1).view(torch.uint8).copy_(memory)
             return tensor
@@ -171,6 +202,12 @@ def decode(image: Any, *, own: bool = False, meshes: Sequence[Any] | None = None
     return state
 
 
+def recorded_devices(image: Any) -> dict[str, list[str]]:  # noqa: ANN401
+    """Return the devices that an image has recorded."""
+    view = memoryview(image)
+    return contents(lambda end: bytes(view[:end]), len(view)).devices
+
+
 def contents(first: Callable[[int], bytes], length: int) -> Contents:
     """Read the header of an image of this length. `first` returns so many bytes from its start."""
     begin = 8 + int.from_bytes(first(min(8, length)), "little")
@@ -181,15 +218,16 @@ def contents(first: Callable[[int], bytes], length: int) -> Contents:
     header = json.loads(text)
     metadata = header.pop("__metadata__", None) or {}
     entries = {name: _stored(name, entry, begin, length) for name, entry in header.items()}
+    beside = metadata.get(_MODULES), json.loads(metadata.get(_DEVICES, "{}"))
     if _STATE in metadata:
         described = json.loads(metadata[_STATE])
         if described["version"] != _VERSION:
             message = f"the state has format {described['version']}: upgrade outlive to load it"
             raise ValueError(message)
-        return Contents(entries, described["storages"], described["tree"], metadata.get(_MODULES))
+        return Contents(entries, described["storages"], described["tree"], *beside)
     if _TREE in metadata:
-        return Contents(entries, [], json.loads(metadata[_TREE]), metadata.get(_MODULES))
-    return Contents(entries, [], {"d": [[name, {"#": name}] for name in entries]})
+        return Contents(entries, [], json.loads(metadata[_TREE]), *beside)
+    return Contents(entries, [], {"d": [[name, {"#": name}] for name in entries]}, None, {})
 
 
 @_collector.paused()
@@ -231,6 +269,14 @@ def unnamed_weights(state: object, parts: Parts) -> list[str]:
     """Return the weights of a `state_dict()` that have no entry of their name in its image."""
     entries = json.loads(parts[0][8:])
     return [name for name in _own_weights(state) if name not in entries]
+
+
+def _devices_of(entries: list[Entry]) -> dict[str, list[str]]:
+    found: dict[torch.device, list[str]] = {}
+    for entry in entries:
+        if isinstance(entry.data, torch.Tensor) and not entry.data.is_cpu:
+            found.setdefault(entry.data.device, []).append(entry.name)
+    return {str(device): names for device, names in found.items()}
 
 
 def _own_weights(state: object) -> dict[str, torch.Tensor]:

@@ -188,7 +188,7 @@ class Storages:
             if values.nbytes == length and not offset and tuple(strides) == values.stride():
                 return values.untyped_storage()
             if storage is None:
-                storage = _zeros(length)
+                storage = _zeros(length, values.device)
             target, values = (
                 bits(_view(storage, values.dtype, offset, shape, strides)),
                 bits(values),
@@ -197,7 +197,7 @@ class Storages:
                 if not stride and shape[at]:
                     target, values = target.narrow(at, 0, 1), values.narrow(at, 0, 1)
             target.copy_(values)
-        return _zeros(length) if storage is None else storage
+        return _zeros(length, torch.device("cpu")) if storage is None else storage
 
 
 def raw(tensor: torch.Tensor) -> Any:  # noqa: ANN401
@@ -327,9 +327,9 @@ def _view(
     return tensor.set_(storage, offset, tuple(shape), tuple(strides))
 
 
-def _zeros(length: int) -> torch.UntypedStorage:
-    if length < SMALL_BYTES:
-        return torch.zeros(length, dtype=torch.uint8, device="cpu").untyped_storage()
+def _zeros(length: int, device: torch.device) -> torch.UntypedStorage:
+    if length < SMALL_BYTES or device.type != "cpu":
+        return torch.zeros(length, dtype=torch.uint8, device=device).untyped_storage()
     # Pages that no tensor touches cost nothing, so a small view of a huge storage stays cheap.
     pages = mmap.mmap(-1, length, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _NO_RESERVE)
     return torch.frombuffer(pages, dtype=torch.uint8).untyped_storage()

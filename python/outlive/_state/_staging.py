@@ -3,6 +3,7 @@
 Large tensors are copied into memory that the next save uses again. Those that the caller lends are
 sent from where they lie; if one of them is seen to change, the save fails before its commit.
 Tensors on a GPU are copied into pinned memory on a stream of their own, while the host goes on.
+They are never lent: a replayed CUDA graph changes them without an optimizer's hook, and unseen.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from outlive._outlive import Memory, Registered
 from outlive._state import _collector, _exposing, _image, _memory, _shards
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Mapping
 
 # So many places of a lent tensor are compared, since not every write moves its version counter.
 _SAMPLES = 16
@@ -92,12 +93,10 @@ class _Loan(NamedTuple):
     tensor: torch.Tensor
     version: int
     places: Any
-    """None on a GPU."""
     sample: bytes
 
     def has_changed(self) -> bool:
-        is_written = self.places is not None and self.places.tobytes() != self.sample
-        return is_written or _version(self.tensor) != self.version
+        return self.places.tobytes() != self.sample or _version(self.tensor) != self.version
 
 
 class Staging:
@@ -113,12 +112,21 @@ class Staging:
         self._lent: dict[tuple[int, int], _Lent] = {}
 
     @_collector.paused()
-    def stage(self, state: object, lend: Callable[[torch.Tensor], bool] | None = None) -> Staged:
-        """Fix the image of a state. Tensors for which `lend` is true may be read later."""
-        header, entries = _image.plan(state)
+    def stage(
+        self,
+        state: object,
+        lend: Callable[[torch.Tensor], bool] | None = None,
+        *,
+        devices: Mapping[str, list[str]] | None = None,
+    ) -> Staged:
+        """Fix the image of a state. Tensors on the host for which `lend` is true may be read later.
+
+        The image records the tensors' devices, or else those in `devices`.
+        """
+        header, entries = _image.plan(state, devices=True if devices is None else devices)
         staged = self._begin()
         parts: list[Any] = [None] * len(entries)
-        later, versions = [], _versions(entries)
+        versions = _versions(entries)
         known, self._lent = self._lent, {}
         for at, entry in enumerate(entries):
             tensor = entry.origin
@@ -127,20 +135,14 @@ class Staging:
                 parts[at] = _exposing.borrow_bytes(tensor)
             elif tensor is None or lend is None or not _can_lend(tensor) or not lend(tensor):
                 parts[at] = self._copy(entry.data, staged)
-            elif self._lane_of(tensor) is not None:
-                later.append((at, entry.name, tensor))
-            elif _memory.is_flat(tensor) and _exposing.can_own(tensor):
+            elif self._is_flat_on_host(tensor) and _exposing.can_own(tensor):
                 key = tensor.data_ptr(), entry.nbytes
                 lent = self._lent[key] = _lend(tensor, known.get(key))
                 parts[at] = lent.memory
                 staged.borrow(entry.name, tensor, lent.places)
             else:
                 parts[at] = self._copy(tensor, staged)
-        # The next step may change these at any time, so it waits for them, and they go first.
         staged.hold_devices()
-        for at, name, tensor in later:
-            staged.borrow(name, tensor, None)
-            parts[at] = self._copy(tensor, staged)
         staged.copy_queued()
         parts = _with_small_ones_joined(parts)
         self._spare = {}
@@ -231,26 +233,18 @@ class Staged:
         self._queued: list[tuple[torch.Tensor, torch.Tensor]] = []
         self._unmarked: set[Lane] = set()
         self._events: dict[Lane, Any] = {}
-        self._host_loans: list[_Loan] = []
-        self._device_loans: list[_Loan] = []
-        self._changed: str | None = None
-        self._lock = threading.Lock()
+        self._loans: list[_Loan] = []
         self._saving: Saving | None = None
-
-    @property
-    def has_host_loans(self) -> bool:
-        """Whether `before_change` waits for the save."""
-        return bool(self._host_loans)
 
     @property
     def has_loans(self) -> bool:
         """Whether a change needs `before_change`."""
-        return bool(self._host_loans or self._device_loans)
+        return bool(self._loans)
 
     def begin_save(self, region: outlive.Region, *, label: str = "", pin: bool = False) -> Saving:
         """Begin to save the state in a region, whose other calls must wait for that save."""
         parts = self._take_parts()
-        loans = self._host_loans
+        loans = self._loans
 
         def unchanged() -> bool:
             _refuse_change(_first_changed(loans))
@@ -271,8 +265,7 @@ class Staged:
 
     def before_change(self) -> None:
         """Return when lent tensors may change. An error of the save is left to its `wait`."""
-        self._end_device_loans()
-        if self._host_loans and self._saving is not None:
+        if self._loans and self._saving is not None:
             with contextlib.suppress(outlive.Error):
                 self._saving.wait()
 
@@ -282,10 +275,8 @@ class Staged:
         return self._take_parts()
 
     def borrow(self, name: str, tensor: torch.Tensor, places: Any) -> None:  # noqa: ANN401
-        """Watch a lent tensor. `places` views some of its memory, or is None on a GPU."""
-        loans = self._device_loans if places is None else self._host_loans
-        sample = b"" if places is None else places.tobytes()
-        loans.append(_Loan(name, tensor, _version(tensor), places, sample))
+        """Watch a lent tensor. `places` views some of its memory."""
+        self._loans.append(_Loan(name, tensor, _version(tensor), places, places.tobytes()))
 
     def queue(self, target: torch.Tensor, source: torch.Tensor) -> None:
         """Put off a copy on the host: each empties the caches, which slows the code after it."""
@@ -310,7 +301,6 @@ class Staged:
 
     def complete(self, parts: _image.Parts) -> Staged:
         """End the staging."""
-        self._events |= {lane: lane.mark() for lane in self._unmarked}
         self._parts, self.size = parts, sum(map(len, parts))
         return self
 
@@ -324,17 +314,6 @@ class Staged:
     def _await_devices(self) -> None:
         for event in self._events.values():
             event.synchronize()
-        self._end_device_loans(is_copied=True)
-        _refuse_change(self._changed)
-
-    def _end_device_loans(self, *, is_copied: bool = False) -> None:
-        with self._lock:
-            if self._device_loans:
-                if not is_copied:
-                    for lane, event in self._events.items():
-                        lane.hold(event)
-                self._changed = _first_changed(self._device_loans)
-                self._device_loans = []
 
 
 class _Sender:

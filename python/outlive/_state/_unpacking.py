@@ -136,7 +136,7 @@ class Unpacker:
         empty: Any = torch._empty_affine_quantized  # noqa: SLF001
         if "axis" in options:
             empty = torch._empty_per_channel_affine_quantized  # noqa: SLF001
-        tensor = empty(shape, dtype=named(torch.dtype, dtype), device="cpu", **options)
+        tensor = empty(shape, dtype=named(torch.dtype, dtype), device=storage.device, **options)
         return tensor.set_(storage, offset, shape, strides)
 
     def _tag_wrapper(self, inner: Node, is_parameter: bool, needs_grad: bool) -> object:  # noqa: FBT001

@@ -9,7 +9,6 @@ from __future__ import annotations
 import functools
 import importlib
 import sys
-import warnings
 from typing import TYPE_CHECKING, Any
 
 import torch
@@ -17,7 +16,7 @@ import transformers
 from torch.utils.data import DataLoader, IterableDataset
 
 import outlive
-from outlive import _versions
+from outlive import _exactness, _versions
 from outlive._run import _batches, _parts
 
 if TYPE_CHECKING:
@@ -42,6 +41,8 @@ def refuse_places(parts: dict[str, object]) -> None:
 def follow_loader(
     trainer: Any,  # noqa: ANN401
     saved: dict[str, Any],
+    *,
+    exact: bool,
 ) -> _batches.Batches | None:
     """Follow the draws of the Trainer's loader, unless it is of an unknown kind.
 
@@ -54,7 +55,7 @@ def follow_loader(
     # Accelerate loads one batch ahead. Of a stream, rank 0 may load the batches of all ranks.
     ranks = args.world_size if _batches.is_stream(loader) else 1
     batches = _batches.Batches(
-        saved.get("batches"), ahead=(args.gradient_accumulation_steps + 1) * ranks
+        saved.get("batches"), ahead=(args.gradient_accumulation_steps + 1) * ranks, exact=exact
     )
     if saved and not saved["has_batches"]:
         batches.next_random = [saved["random"][key] for key in ("cpu", "python", "numpy")]
@@ -92,15 +93,17 @@ def _inner(loader: object) -> Any:  # noqa: ANN401
     return getattr(loader, "base_dataloader", loader)
 
 
-def warn_of_lost_place(trainer: Any, name: str) -> None:  # noqa: ANN401
-    """Warn if a Trainer that resumes cannot go on with the same batches."""
+def refuse_lost_place(trainer: Any, name: str, *, exact: bool) -> None:  # noqa: ANN401
+    """Object if a Trainer that resumes cannot go on with the same batches."""
     if why := _why_place_is_lost(trainer):
         message = f"run {name} goes on with other batches than an undisturbed one: {why}"
-        warnings.warn(message, stacklevel=3)
+        _exactness.object_to(message, exact=exact)
 
 
 def _why_place_is_lost(trainer: Any) -> str | None:  # noqa: ANN401
     epoch, args = trainer.state.epoch or 0, trainer.args
+    if epoch % 1 and not _parts.is_in_order(_inner(trainer.callback_handler.train_dataloader)):
+        return f"it has a loader {_parts.OUT_OF_ORDER}"
     if trainer.state.num_train_epochs == sys.maxsize:
         why = "the Trainer finds its place in a later epoch only if the dataset has a `__len__`"
         return why if epoch > 1 else None
@@ -116,7 +119,8 @@ def _why_place_is_lost(trainer: Any) -> str | None:  # noqa: ANN401
 class Order:
     """What the sampler began the present epoch with, and the epoch of the loaded step."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, exact: bool) -> None:
+        self._exact = exact
         self._seed: int | None = None
         self._random: dict[str, Any] | None = None
         self._parts: dict[str, object] = {}
@@ -148,7 +152,7 @@ class Order:
                 f"run {name} was saved with the seed {before} and goes on with {self._seed}, so "
                 "this epoch may repeat or omit samples: for the same batches, keep the seed"
             )
-            warnings.warn(message, stacklevel=2)
+            _exactness.object_to(message, exact=self._exact)
 
     def before_epoch(self, parts: TrainerParts, *, is_within: bool) -> None:
         """Let callbacks that begin the loaded step's epoch again draw as they did."""
@@ -173,16 +177,20 @@ class Order:
         self._random = _parts.get_random()
         self._parts = parts.copies(parts.generators() + parts.samplers())
 
-    def end_skipping(self, name: str, parts: TrainerParts) -> None:
+    def end_skipping(
+        self, name: str, parts: TrainerParts, batches: _batches.Batches | None
+    ) -> None:
         """Return to the loaded step. A sampler has got there by the skipping itself."""
         rewound, self._rewound = self._rewound, None
         if rewound is None:
             return
         parts.put({key: parts.loaded[key] for key in parts.generators() if key in rewound})
+        if batches and batches.has_compared_order:
+            return
         if changed := [key for key in parts.changed_since_load() if key not in rewound]:
             message = (
                 f"the parts {changed} of run {name} changed while the Trainer skipped to its step. "
                 "If one orders the data, this epoch may repeat or omit samples: in a new run, "
                 "pass its generator of random numbers as a part"
             )
-            warnings.warn(message, stacklevel=2)
+            _exactness.object_to(message, exact=self._exact)

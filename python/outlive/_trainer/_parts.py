@@ -22,8 +22,8 @@ _T = TypeVar("_T")
 class TrainerRun(outlive.torch.Run):
     """A run whose callback also needs its parts and its ranks."""
 
-    def _make_parts(self, parts: dict[str, object]) -> TrainerParts:
-        self.parts = TrainerParts(parts)
+    def _make_parts(self, parts: dict[str, object], *, exact: bool) -> TrainerParts:
+        self.parts = TrainerParts(parts, exact=exact)
         return self.parts
 
     @property
@@ -55,8 +55,11 @@ class TrainerRun(outlive.torch.Run):
 class TrainerParts(_parts.Parts):
     """Keeps what the user's parts have loaded: callbacks set theirs up when the training begins."""
 
-    def __init__(self, parts: dict[str, object]) -> None:
-        super().__init__(parts)
+    # The Trainer loads these from files.
+    ON_HOST = ("parts.trainer.",)
+
+    def __init__(self, parts: dict[str, object], *, exact: bool) -> None:
+        super().__init__(parts, exact=exact)
         self.loaded: dict[str, object] = {}
         self._as_given = self.copies(self.generators())
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import outlive
+from outlive import _exactness
 from outlive._run import _optimizers
-from outlive._trainer import _base, _files, _folder, _log, _order
+from outlive._trainer import _base, _files, _folder, _log, _order, _settings
 from outlive._trainer._adapters import Adapters
 
 if TYPE_CHECKING:
@@ -18,9 +19,10 @@ if TYPE_CHECKING:
 class Trained:
     """The part of the run: all that a checkpoint of the Trainer holds."""
 
-    def __init__(self, trainer: Any) -> None:  # noqa: ANN401
-        self._trainer = trainer
-        self.order = _order.Order()
+    def __init__(self, trainer: Any, *, exact: bool = True) -> None:  # noqa: ANN401
+        self._trainer, self._exact = trainer, exact
+        self._settings = _settings.of(trainer)
+        self.order = _order.Order(exact=exact)
         self.adapters = Adapters(trainer)
         self.base = _base.Base({})
         self.log = _log.Log()
@@ -49,6 +51,7 @@ class Trained:
             "adapters": adapters,
             "base": self.base.checksums,
             "trained": trained,
+            "settings": self._settings,
             "trained_first": self._trained_first,
             "stopped_before": self.stopped_before,
             "has_batches": self.has_batches,
@@ -72,6 +75,8 @@ class Trained:
                 f"{len(other)} differ, such as {min(other)}"
             )
             raise outlive.Invalid(message)
+        if difference := _settings.difference(self._trainer, self._settings, state_dict):
+            _exactness.object_to(difference, exact=self._exact)
         # A run that takes over from a living job loads twice.
         if self.base.checksums != checksums:
             self.base = _base.Base(weights, checksums)

@@ -173,17 +173,60 @@ def test_a_part_finds_the_next_batch_if_the_trainer_skips_nothing(make, train):
     assert job(2) == job(2) == 8
 
 
-def test_a_part_that_hides_the_samplers_generator_is_named(make, train):
-    def job(*callbacks):
+def test_a_part_that_hides_the_samplers_generator_is_refused(make, train):
+    def job(*callbacks, **options):
         sampler = Shuffler()
         methods = {"state_dict": sampler.state_dict, "load_state_dict": sampler.load_state_dict}
         trainer = sampling(make(*callbacks), sampler)
-        train(trainer, data=type("Data", (), methods)(), idle=Average())
+        train(trainer, data=type("Data", (), methods)(), idle=Average(), **options)
 
     with pytest.raises(InterruptedError):
         job(Crash(2))
-    with pytest.warns(UserWarning, match=r"\['data'\].*repeat or omit"):
+    with pytest.raises(outlive.Invalid, match="does not repeat the order"):
         job()
+    with pytest.warns(UserWarning, match="does not repeat the order"):
+        job(exact=False)
+
+
+def test_a_sampler_whose_generator_is_no_part_is_refused_in_a_later_epoch(make, train):
+    with pytest.raises(InterruptedError):
+        train(sampling(make(Crash(5)), Shuffler()))
+    with pytest.raises(outlive.Invalid, match="does not repeat the order"):
+        train(sampling(make(), Shuffler()))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda it: setattr(it.args, "per_device_train_batch_size", 8),
+        lambda it: setattr(it.args, "gradient_accumulation_steps", 1),
+        lambda it: it.train_dataset.pop(),
+    ],
+    ids=["batch size", "accumulation", "data"],
+)
+def test_other_batches_are_refused_until_the_option_accepts_them(make, train, change):
+    with pytest.raises(InterruptedError):
+        train(make(Crash(3)))
+    change(trainer := make())
+    with pytest.raises(outlive.Invalid, match="was saved with"):
+        train(trainer)
+    with pytest.warns(UserWarning, match="repeats? (or|and) omits? samples"):
+        assert train(trainer, exact=False).state.global_step == STEPS
+
+
+def test_a_loader_that_delivers_out_of_order_is_refused_within_an_epoch(make, train):
+    def unordered(*callbacks):
+        trainer = make(*callbacks)
+        loader = torch.utils.data.DataLoader(
+            trainer.train_dataset, 2, num_workers=2, in_order=False
+        )
+        trainer.get_train_dataloader = lambda: loader
+        return trainer
+
+    with pytest.raises(InterruptedError):
+        train(unordered(Crash(2)))
+    with pytest.raises(outlive.Invalid, match="in_order"):
+        train(unordered())
 
 
 @pytest.mark.parametrize("is_grouped", [False, True])
@@ -196,14 +239,16 @@ def test_a_new_seed_counts_as_with_the_trainers_checkpoint(make, train, tmp_path
     train(job(save_strategy="steps", save_steps=4), keep=STEPS)
     expected = job(seed=7)
     expected.train(str(tmp_path / "output" / "checkpoint-4"))
+    with pytest.raises(outlive.Invalid, match="seed 42 and goes on with 7"):
+        train(job(seed=7), step=4)
     with warnings.catch_warnings(record=True, action="always") as heard:
         with pytest.raises(InterruptedError):
-            train(job(Crash(6), seed=7), step=4)
+            train(job(Crash(6), seed=7), step=4, exact=False)
         assert_same(train(job(seed=7)), expected)
     assert sum("seed 42 and goes on with 7" in str(it.message) for it in heard) == 1
 
 
-def test_a_stream_in_which_the_trainer_loses_its_place_is_named(make, train):
+def test_a_stream_in_which_the_trainer_loses_its_place_is_refused(make, train):
     def streaming(*callbacks):
         trainer = make(*callbacks)
         data = trainer.train_dataset[:8]
@@ -213,5 +258,7 @@ def test_a_stream_in_which_the_trainer_loses_its_place_is_named(make, train):
 
     with pytest.raises(InterruptedError):
         train(streaming(Crash(4)))
-    with pytest.warns(UserWarning, match="other batches"):
+    with pytest.raises(outlive.Invalid, match="other batches"):
         train(streaming())
+    with pytest.warns(UserWarning, match="other batches"):
+        train(streaming(), exact=False)

@@ -462,4 +462,4 @@ def test_old_versions_of_transformers_are_refused_or_named(make, train, monkeypa
     for module in ("outlive.transformers", "outlive._trainer._order"):
         monkeypatch.setattr(f"{module}.transformers.__version__", "4.50.0.dev0")
     with pytest.warns(UserWarning, match=r"before transformers 4\.57"):
-        train(make())
+        train(make(), exact=False)
