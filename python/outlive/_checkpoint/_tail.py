@@ -64,7 +64,7 @@ class Tail:
     def losses(self) -> list[str]:
         """Describe what the training has gathered so far, and a checkpoint does not hold."""
         trainer, loop = self._trainer, self._trainer.fit_loop
-        epochs = loop.epoch_progress.total
+        epochs = loop.epoch_progress.current
         if epochs.processed == epochs.ready or not loop.epoch_loop.batch_progress.current.ready:
             return []
         found = []
@@ -107,8 +107,11 @@ class Tail:
         elif self._resumed in (Done.EPOCH_HOOKS, Done.EPOCH):
             if self._resumed == Done.EPOCH_HOOKS:
                 loop.epoch_loop.update_lr_schedulers("epoch", update_plateau_schedulers=True)
-            if loop.epoch_progress.total.completed < loop.epoch_progress.total.processed:
-                loop.epoch_progress.increment_completed()
+            epochs = loop.epoch_progress
+            epochs.current.completed = epochs.current.processed
+            # Only the versions with stages keep this count across a resume, and go by it.
+            if hasattr(loop, "reset_restart_stage"):
+                epochs.total.completed = epochs.total.processed
             self._resumed, self.done = Done.OTHER, Done.EPOCH
             _end_restart(loop)
         reset()
