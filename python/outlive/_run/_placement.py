@@ -75,4 +75,5 @@ def _has_room(device: torch.device, size: int) -> bool:
     if device.type != "cuda":
         return False
     cached = torch.cuda.memory_reserved(device) - torch.cuda.memory_allocated(device)
-    return size <= (torch.cuda.mem_get_info(device)[0] + cached) * (1 - _RESERVE)
+    free: int = torch.cuda.mem_get_info(device)[0] + cached
+    return size <= free * (1 - _RESERVE)
