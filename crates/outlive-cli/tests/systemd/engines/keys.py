@@ -4,23 +4,30 @@ The keys come from the schema in Compose's executable, so a new one fails the te
 sample here.
 """
 
+# ruff: noqa: S101, S603, S607
+
 import hashlib
 import json
 import re
 import subprocess
 import sys
 import tarfile
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
-PLAIN = {"image": "wiki", "init": True, "command": ["busybox", "sleep", "9999"]}
+Keys = dict[str, Any]
+
+PLAIN: Keys = {"image": "wiki", "init": True, "command": ["busybox", "sleep", "9999"]}
 
 
-def hook(name):
+def hook(name: str) -> list[Keys]:
+    """Return a hook that appends its name to a file."""
     return [{"command": ["busybox", "sh", "-c", f"echo {name} >> /data/hooks"]}]
 
 
 # Keys that exclude each other are in different services.
-SERVICES = {
+SERVICES: dict[str, Keys] = {
     "main": {
         "annotations": {"shelf": "top"},
         "attach": False,
@@ -31,7 +38,7 @@ SERVICES = {
         "configs": [{"source": "inline", "mode": 0o440, "uid": "7"}, "of_variable", "of_file"],
         "container_name": "the_main_one",
         "depends_on": {"first": {"condition": "service_healthy"}},
-        "develop": {"watch": [{"path": "./settings", "action": "sync", "target": "/tmp"}]},
+        "develop": {"watch": [{"path": "./settings", "action": "sync", "target": "/etc"}]},
         "device_cgroup_rules": ["c 1:3 mr"],
         "devices": ["/dev/null:/dev/void"],
         "dns": ["127.0.0.9"],
@@ -92,7 +99,7 @@ SERVICES = {
     "limited": {},
 }
 # The service `limited` gets those that this machine's engine can start.
-LIMITS = {
+LIMITS: Keys = {
     "blkio_config": {"weight": 300},
     "cpu_count": 1,
     "cpu_percent": 50,
@@ -133,11 +140,13 @@ OWN = re.compile(
 ID = re.compile(r"[0-9a-f]{64}")
 
 
-def docker(*words):
+def docker(*words: str) -> str:
+    """Return the output of a command."""
     return subprocess.run(["docker", *words], check=True, capture_output=True, text=True).stdout
 
 
-def accepted_keys():
+def accepted_keys() -> set[str]:
+    """Return the keys of a service in the schema of the installed Compose."""
     plugins = json.loads(docker("info", "--format", "{{json .ClientInfo.Plugins}}"))
     program = Path(next(it["Path"] for it in plugins if it["Name"] == "compose")).read_bytes()
     start = program.rindex(b"{", 0, program.index(b'id": "compose_spec.json"'))
@@ -146,17 +155,22 @@ def accepted_keys():
     return set(schema.get("$defs", schema.get("definitions"))["service"]["properties"])
 
 
-def starts(keys):
+def starts(keys: Keys) -> bool:
+    """Return whether a container with these keys runs here."""
     project = json.dumps({"services": {"trial": {**PLAIN, "network_mode": "none", **keys}}})
     compose = ["docker", "compose", "--project-name=trial", "--file=-", "run", "--rm", "-T"]
     run = [*compose, "trial", "busybox", "true"]
-    return subprocess.run(run, input=project, text=True, capture_output=True, check=False).returncode == 0
+    return (
+        subprocess.run(run, input=project, text=True, capture_output=True, check=False).returncode
+        == 0
+    )
 
 
-def write():
+def write() -> None:
+    """Write the project into the current folder."""
     accepted = accepted_keys()
     missing = accepted.difference(PLAIN, LIMITS, REFUSED, *SERVICES.values())
-    assert len(accepted) > 80
+    assert accepted >= PLAIN.keys()
     assert not missing, f"these keys have no sample: {missing}"
     limited = SERVICES["limited"]
     for key, value in LIMITS.items():
@@ -170,7 +184,8 @@ def write():
     Path("compose.yaml").write_text(json.dumps({"services": services, **TOP}, indent=1))
 
 
-def lines(path, value):
+def lines(path: str, value: object) -> Iterator[str]:
+    """Yield a line for each value in a description."""
     if isinstance(value, dict):
         for key, inner in value.items():
             yield from lines(f"{path}.{key}", inner)
@@ -183,15 +198,18 @@ def lines(path, value):
         yield f"{path} {json.dumps(value)}"
 
 
-def files(name):
+def files(name: str) -> Iterator[str]:
+    """Yield a line for each file of a container."""
     export = subprocess.Popen(["docker", "export", name], stdout=subprocess.PIPE)
     with export, tarfile.open(fileobj=export.stdout, mode="r|") as archive:
         for it in archive:
-            digest = it.isfile() and hashlib.sha256(archive.extractfile(it).read()).hexdigest()[:9]
+            file = archive.extractfile(it) if it.isfile() else None
+            digest = file and hashlib.sha256(file.read()).hexdigest()[:9]
             yield f"{name}:/{it.name} {it.mode:o} {it.uid}:{it.gid} {digest}"
 
 
-def describe():
+def describe() -> None:
+    """Print what the engine says about all containers, and their files."""
     for container in json.loads(docker("inspect", *docker("ps", "--all", "--quiet").split())):
         name = container["Name"][1:]
         for network in container["NetworkSettings"]["Networks"].values():
@@ -203,6 +221,11 @@ def describe():
                 del network["MacAddress"]
         if container["HostConfig"]["UTSMode"] == "host":
             del container["Config"]["Hostname"]
+        # Compose marks a container that has replaced another, and names its inherited volumes.
+        container["Config"]["Labels"].pop("com.docker.compose.replace", None)
+        for mount in container["HostConfig"].get("Mounts", []):
+            if mount["Target"] == "/anonymous":
+                mount.update(Source=None, VolumeOptions=None)
         for line in [*lines(name, container), *files(name)]:
             if not OWN.search(line.split()[0]):
                 print(ID.sub("ID", line))
