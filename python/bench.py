@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import gc
+import itertools
 import json
 import os
 import tempfile
@@ -24,15 +25,19 @@ import torch.distributed.checkpoint as dcp
 
 import outlive.testing
 import outlive.torch
+from outlive._run._pace import Pace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from concurrent.futures import Future
 
 # Rounds that do not count: both slots, and each file, are written for the first time.
 WARM_UP = 2
 # After `dcp.async_save`, its thread frees the copy and holds the interpreter's lock meanwhile.
 PAUSE_SECONDS = 0.5
 MB = 1_000_000
+# A sleep stands for an accelerator's step, which leaves the processors idle.
+STEP_SECONDS = 0.1
 
 
 class Times:
@@ -56,8 +61,40 @@ class Times:
             side: [self._size / seconds for seconds in self._seconds[act][WARM_UP:]]
             for side, act in {"ours": ours, "theirs": theirs}.items()
         }
-        row = {"case": f"{ours}, {self._subject}", "peer": theirs, "target": target, **rates}
-        print(json.dumps(row), flush=True)
+        report(f"{ours}, {self._subject}", theirs, "bytes_per_second", target, rates)
+
+
+class PacedDcp:
+    """`dcp.async_save` under the rule of `Run.maybe_save`."""
+
+    def __init__(self, model: torch.nn.Module, folder: Path) -> None:
+        """Save this model."""
+        self.ended: float | None = 0.0
+        self._model, self._folder, self._pace = model, folder, Pace()
+
+    def maybe_save(self, _step: int) -> bool:
+        """Begin a save if it is due."""
+        began = time.perf_counter()
+        self._pace.note_step(began, save_ended=self.ended)
+        if self.ended is None or not self._pace.is_due(began):
+            return False
+        self.ended = None
+        saving = dcp.async_save(self._model.state_dict(), checkpoint_id=self._folder, no_dist=True)
+        saving.add_done_callback(self._end)
+        self._pace.note_save(began, time.perf_counter(), 1)
+        return True
+
+    def _end(self, saving: Future[object]) -> None:
+        self.ended = time.perf_counter()
+        saving.result()
+
+
+def report(
+    case: str, peer: str, unit: str, target: float | None, figures: dict[str, list[float]]
+) -> None:
+    """Print one line. `figures` has "ours" and "theirs"."""
+    row = {"case": case, "peer": peer, "unit": unit, "target": target, **figures}
+    print(json.dumps(row), flush=True)
 
 
 def synced(path: Path) -> None:
@@ -137,6 +174,73 @@ def states(
     times.compare("resuming a Run", "load_into", 0.7)
 
 
+def train(
+    maybe_save: Callable[[int], bool], ended: Callable[[], float | None], rounds: int
+) -> tuple[list[float], list[float]]:
+    """Return, from each save to the next, the slowdown and the greatest age of a durable step."""
+    saves: list[tuple[float, float]] = []
+    durable: list[float] = []
+    useful = 0.0
+    for step in itertools.count(1):
+        began = time.perf_counter()
+        time.sleep(STEP_SECONDS)
+        now = time.perf_counter()
+        useful += now - began
+        if len(durable) < len(saves) and (at := ended()) is not None:
+            durable.append(at)
+        if len(durable) > WARM_UP + rounds:
+            break
+        if maybe_save(step):
+            # The save before may have ended only during this step's call.
+            durable += [now] * (len(saves) - len(durable))
+            saves.append((now, useful))
+    pairs = list(itertools.pairwise(saves[WARM_UP : len(durable)]))
+    slowdowns = [100 * ((b - a) / (then - before) - 1) for (a, before), (b, then) in pairs]
+    ends = durable[WARM_UP + 1 :]
+    return slowdowns, [1e6 * (end - a) for ((a, _), _), end in zip(pairs, ends, strict=True)]
+
+
+def trainings(server: outlive.testing.Server, folder: Path, size: int, rounds: int) -> None:
+    """Compare trainings that save as often as is due."""
+    model, session = model_of(100, size), server.connect()
+    with outlive.torch.Run("paced", model=model, keep=1, older=0, session=session) as run:
+        background = run._saver.history.background  # noqa: SLF001
+        ours = train(lambda step: run.maybe_save(step, last=None), lambda: background.ended, rounds)
+    outlive.torch.delete("paced", session=session)
+    peer = PacedDcp(model, folder / "dcp")
+    theirs = train(peer.maybe_save, lambda: peer.ended, rounds)
+    cases = {"a training's slowdown": "percent", "the age of its durable step": "microseconds"}
+    for (case, unit), own, other in zip(cases.items(), ours, theirs, strict=True):
+        figures = {"ours": own, "theirs": other}
+        report(f"{case}, {size // MB} MB", "dcp.async_save", unit, 0.5, figures)
+
+
+def large(server: outlive.testing.Server, folder: Path, size: int, rounds: int) -> None:
+    """Compare a large save with the disk, and its resume with safetensors."""
+    model, session, file = model_of(100, size), server.connect(), folder / "weights"
+    times, options = Times(size, f"{size // MB} MB"), {"keep": 1, "older": 0, "session": session}
+    file.write_bytes(b"")
+    with outlive.torch.Run("large", model=model, **options) as run:
+        for step in range(1, WARM_UP + rounds + 1):
+            with times.of("Run.save until durable"):
+                run.save(step)
+                run.settle()
+            with times.of("write and fsync"), file.open("r+b", buffering=0) as raw:
+                raw.writelines(weight.numpy().data for weight in model.state_dict().values())
+                os.fsync(raw.fileno())
+    safetensors.torch.save_file(model.state_dict(), file)
+    synced(file)
+    for _ in range(WARM_UP + rounds):
+        with times.of("resuming a Run"):
+            resumed = outlive.torch.Run("large", model=model, **options)
+        resumed.close()
+        with times.of("safetensors"):
+            model.load_state_dict(safetensors.torch.load_file(file))
+    outlive.torch.delete("large", session=session)
+    times.compare("Run.save until durable", "write and fsync", 0.9)
+    times.compare("resuming a Run", "safetensors", 0.9)
+
+
 def arrays(server: outlive.testing.Server, folder: Path, size: int, rounds: int) -> None:
     """Compare the loads of one array."""
     array, session = np.random.default_rng(0).random(size // 8), server.connect()
@@ -176,17 +280,28 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--divide", type=int, default=1, help="make all inputs so much smaller")
+    parser.add_argument(
+        "cases", nargs="*", help="states, trainings, large or arrays; by default all"
+    )
     arguments = parser.parse_args()
     rounds, divide = arguments.rounds, arguments.divide
     warnings.filterwarnings("ignore", module="torch.distributed.checkpoint")
+    warnings.filterwarnings("ignore", "run paced ends without step")
     with (
         tempfile.TemporaryDirectory(dir=".") as name,
-        outlive.testing.server(f"{7000 // divide}MiB", file=Path(name) / "unit") as server,
+        outlive.testing.server(f"{9000 // divide}MiB", file=Path(name) / "unit") as server,
     ):
-        for tensors, size in ((20_000, 40 * MB), (400, 200 * MB), (64, 1000 * MB)):
-            states(server, Path(name), tensors // divide, size // divide, rounds)
-        for size in (10 * MB, 500 * MB):
-            arrays(server, Path(name), size // divide, rounds)
+        folder, wanted = Path(name), arguments.cases or ["states", "trainings", "large", "arrays"]
+        if "states" in wanted:
+            for tensors, size in ((20_000, 40 * MB), (400, 200 * MB), (64, 1000 * MB)):
+                states(server, folder, tensors // divide, size // divide, rounds)
+        for measure, sizes in (
+            (trainings, (100, 1000, 4000)),
+            (large, (4000,)),
+            (arrays, (10, 500)),
+        ):
+            for size in sizes if measure.__name__ in wanted else ():
+                measure(server, folder, size * MB // divide, rounds)
 
 
 if __name__ == "__main__":
