@@ -118,8 +118,8 @@ impl ManagedService {
         Ok(plan)
     }
 
-    /// Whether the containers that exist, which the `plan` has, can start as they are. After another
-    /// host, they must be known to equal that host's.
+    /// Whether the containers that exist, which the `plan` has, can start as they are. After
+    /// another host, they must be known to equal that host's.
     fn are_current(
         &self,
         plan: &StartPlan,
