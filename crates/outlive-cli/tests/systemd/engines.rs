@@ -12,12 +12,12 @@ const GUIDE: &str = "containers.md";
 const NEWEST: &str = "/usr/local/share/newest/docker-compose";
 const PROJECT: &str = "
 volumes: {db: }
-secrets: {password: {environment: PASSWORD}}
+secrets: {password: {environment: PASSWORD}, token: {file: token}}
 services:
   app: {image: wiki, ports: ['8080:8080'], init: true}
   db:
     image: redis
-    secrets: [password]
+    secrets: [password, token]
     volumes: ['db:/data', './uploads:/uploads']
     command: [busybox, sh, -c, 'exec redis-server --appendonly yes --requirepass $$(busybox cat /run/secrets/password)']
 ";
@@ -108,7 +108,8 @@ fn with_project() -> Option<Site> {
     for host in ['a', 'b'] {
         site.on(
             host,
-            &(install("/opt/wiki/compose.yaml", PROJECT) + "echo PASSWORD=secret > /opt/wiki/.env"),
+            &(install("/opt/wiki/compose.yaml", PROJECT)
+                + "cd /opt/wiki; echo PASSWORD=secret > .env; echo one > token"),
         );
     }
     site.on('a', "cd /opt/wiki; docker compose up --detach");
@@ -146,6 +147,11 @@ fn a_host_with_another_image_store_and_compose_is_ready_only_with_the_same_decla
             "echo PASSWORD=old > .env",
             "db differs from that on a in its secrets",
         ),
+        (
+            'a',
+            "echo two > token",
+            "db differs from that on a in its secrets",
+        ),
         ('b', ": > .env", "comes from the variable PASSWORD"),
         (
             'b',
@@ -160,7 +166,7 @@ fn a_host_with_another_image_store_and_compose_is_ready_only_with_the_same_decla
     ] {
         site.on(
             host,
-            &format!("cd /opt/wiki; tar -cf ../files.tar .env compose.yaml; {change}"),
+            &format!("cd /opt/wiki; tar -cf ../files.tar .env compose.yaml token; {change}"),
         );
         site.await_status(cause);
         site.on(host, "cd /opt/wiki; tar -xf ../files.tar");
@@ -227,7 +233,7 @@ fn what_a_takeover_could_not_continue_is_refused_while_the_project_runs() {
     for (change, cause) in cases {
         site.on(
             'a',
-            &format!("cd /opt/wiki; tar -cf ../files.tar .env compose.yaml; {change}"),
+            &format!("cd /opt/wiki; tar -cf ../files.tar .env compose.yaml token; {change}"),
         );
         let refusal = site.try_on(
             'a',
@@ -240,6 +246,30 @@ fn what_a_takeover_could_not_continue_is_refused_while_the_project_runs() {
         assert_eq!(ids(), before, "{cause}");
         site.on('a', "cd /opt/wiki; tar -xf ../files.tar; docker rm --force other");
     }
+}
+
+#[test]
+fn a_replaced_container_has_time_to_pass_the_check_and_the_others_go_on() {
+    let Some(site) = with_project() else { return };
+    let check = "--check 'redis-cli -e -p 8080 -a secret ping' --compose";
+    site.follow_with(GUIDE, "Protect a Compose project", |it| {
+        it.replace("--compose", check)
+    });
+    site.await_pair();
+    let started = || site.on('a', "docker inspect --format '{{.State.StartedAt}}' wiki-db-1");
+    let (before, slowly) = (
+        started(),
+        "command: [busybox, sh, -c, \"busybox sleep 12; exec busybox nc -ll -p 8080 -e busybox nc db 6379\"]",
+    );
+    for host in ['b', 'a'] {
+        site.on(
+            host,
+            &format!("sed -i 's/init: true/&, {slowly}/' /opt/wiki/compose.yaml"),
+        );
+    }
+    site.on('a', "cd /opt/wiki; docker compose up --detach");
+    eventually("it answers again", || redis(&site, 'a', "secret ping").is_ok());
+    assert_eq!((site.await_pair(), started()), ('a', before));
 }
 
 #[test]

@@ -210,6 +210,10 @@ pub(crate) struct RunView {
     pub(crate) checks: Vec<(Duration, Result<(), String>)>,
     /// What the service's manager is still doing to start it.
     pub(crate) starting: Option<&'static str>,
+    /// A container has started that is new in this run, so the service has time to get ready again.
+    pub(crate) has_new_part: bool,
+    /// The check has begun to fail, and the manager is being asked whether a part is replaced.
+    pub(crate) is_inspecting: bool,
     /// A process that writes below the mount, and could pass the check in the program's place.
     pub(crate) writer: Option<String>,
     /// It is not known yet whether there is such a process.

@@ -233,6 +233,9 @@ impl Run {
         let Some(health) = &mut self.health else {
             return Ok(());
         };
+        if seen.run.has_new_part {
+            *health = Health::new(host.now, host.config.ready_within);
+        }
         // Until then, only something that the manager is about to stop could pass.
         if seen.run.starting.is_some() && !Bug::LimitsCopy.is_planted() {
             health.excuse(host.now);
@@ -240,7 +243,7 @@ impl Run {
         }
         if self.told_lease == Some(Duration::ZERO) || seen.is_unit_slow {
             health.excuse(host.now);
-        } else if seen.is_paused && !owner.is_on_trial {
+        } else if seen.is_paused && !owner.is_on_trial || seen.run.is_inspecting {
             health.spare(host.now);
         }
         for (began, result) in seen.run.checks.drain(..) {

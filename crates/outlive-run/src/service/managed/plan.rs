@@ -100,7 +100,7 @@ impl ManagedService {
             &compose,
             &project,
             &services,
-            &self.settings.may_differ,
+            &self.settings,
             deadline,
         )?);
         if !is_new && !self.accepts_changes() && self.are_current(&plan, state, record)? {

@@ -208,7 +208,7 @@ impl Record {
         };
         let theirs = String::from_iter(theirs.iter().map(|it| format!("{host}:{} ", it.display())));
         format!(
-            "copy the project's files with `scp {theirs}{}`, and any that `env_file` names",
+            "copy the project's files with `scp {theirs}{}`, and those that they name, as with `include`, `env_file` or `secrets`",
             folder.display()
         )
     }

@@ -2,6 +2,7 @@
 //! that.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
@@ -53,6 +54,8 @@ pub(super) struct Run {
 enum Report {
     /// Whether the manager has done the start, and nobody is replacing a part.
     Started(bool),
+    /// A container runs that had not run since the start.
+    NewPart,
     /// Names a volume that is not kept, or a part that has failed.
     Warning(Option<String>),
     Remark(String),
@@ -64,6 +67,8 @@ struct Shared {
     service: Arc<ManagedService>,
     guard: Channel,
     check: Mutex<CheckState>,
+    /// The check has begun to fail since the last inspection.
+    awaits_inspection: AtomicBool,
     is_stopping: AtomicBool,
     /// The manager has stopped the service, and no process is left.
     has_stopped: AtomicBool,
@@ -96,6 +101,7 @@ impl Run {
                 CheckState::Absent
             }),
             service,
+            awaits_inspection: false.into(),
             is_stopping: false.into(),
             has_stopped: false.into(),
             is_dropped: false.into(),
@@ -134,14 +140,20 @@ impl Running for Run {
     fn watch(&mut self, stage: &mut Program, time: Duration) -> Result<RunView, SupervisorError> {
         // It fails if the processes that hold the mount were killed.
         stage.wait_for(Duration::ZERO)?;
+        // The thread reports what it has found before it clears this.
+        let is_inspecting = self.shared.awaits_inspection.load(Ordering::Acquire);
         let first = match self.reports.recv_timeout(time) {
             Err(RecvTimeoutError::Disconnected) => panic!("the thread run-managed has panicked"),
             first => first.ok(),
         };
-        let mut view = RunView::default();
+        let mut view = RunView {
+            is_inspecting,
+            ..RunView::default()
+        };
         for report in first.into_iter().chain(self.reports.try_iter()) {
             match report {
                 Report::Started(has_started) => self.starting = (!has_started).then_some(STARTING),
+                Report::NewPart => view.has_new_part = true,
                 Report::Warning(warning) => self.warning = warning,
                 Report::Remark(text) => self.remarks.push(text),
                 Report::Signalled(result) => view.signalled = Some(result),
@@ -170,6 +182,9 @@ impl Running for Run {
         // Until then, only something that the manager is about to stop could pass.
         if self.starting.is_none() {
             let mut check = lock(&self.shared.check);
+            if *check == CheckState::Passing && !has_passed {
+                self.shared.awaits_inspection.store(true, Ordering::Release);
+            }
             *check = check.after(has_passed);
         }
     }
@@ -276,6 +291,7 @@ impl Watcher {
         let (service, began) = (self.service(), clock::now());
         let mut liveness = Liveness::new(began, service.settings.start_within);
         let (mut known, mut asked_at, mut verdict) = (None, began, Verdict::Up);
+        let mut have_run = running_ids(&state);
         while verdict != Verdict::Failed {
             match signals.recv_timeout(SCAN_EVERY) {
                 Ok(signal) => self.report(Report::Signalled(
@@ -291,7 +307,9 @@ impl Watcher {
                 _ => ASK_AGAIN_EVERY,
             };
             let mut is_outdated = false;
+            let is_awaited = self.shared.awaits_inspection.load(Ordering::Acquire);
             if known.as_ref() != Some(&populated)
+                || is_awaited
                 || scanned_at >= asked_at + interval
                 || service.recording.doubts().is_open()
             {
@@ -314,7 +332,16 @@ impl Watcher {
                 ..parts(&state, &populated)
             };
             verdict = liveness.judge(parts, *lock(&self.shared.check), scanned_at, clock::now());
+            have_run.retain(|id| state.containers.iter().any(|it| it.id == *id));
+            // The container of a unit is a new one after each crash.
+            if state.unit.is_none() && !running_ids(&state).is_subset(&have_run) {
+                have_run.extend(running_ids(&state));
+                self.report(Report::NewPart);
+            }
             self.report(Report::Started(verdict != Verdict::Changing));
+            self.shared
+                .awaits_inspection
+                .fetch_and(!is_awaited, Ordering::AcqRel);
             match verdict {
                 Verdict::Up if scanned_at >= began + DOWN_FOR => service.keep_first_start(),
                 Verdict::StartStopped => self.start_stopped(&state),
@@ -441,6 +468,15 @@ impl Watcher {
     fn is_alive(&self) -> bool {
         !self.shared.is_dropped.load(Ordering::Acquire)
     }
+}
+
+fn running_ids(state: &ServiceState) -> BTreeSet<String> {
+    state
+        .containers
+        .iter()
+        .filter(|it| it.is_up())
+        .map(|it| it.id.clone())
+        .collect()
 }
 
 /// Joins the manager's answer with the cgroups that have processes.

@@ -16,6 +16,7 @@ use crate::service::ServiceError;
 use crate::service::command::Deadline;
 use crate::service::container::engine::Engine::Docker;
 use crate::service::container::image::is_unset;
+use crate::service::managed::Settings;
 use crate::service::managed::record::digest;
 
 /// Keys that the setup or the record stands for, and those that say only how an image is got.
@@ -45,8 +46,8 @@ const COPIED_IN: [&str; 2] = ["secrets", "configs"];
 /// The declarations on this host.
 pub(crate) struct Declared {
     version: String,
-    /// The contents of the project's files.
-    sources: Vec<String>,
+    /// The contents of the project's files, secrets and configs.
+    sources: Vec<Value>,
     /// The values by service and key.
     services: BTreeMap<String, BTreeMap<String, Value>>,
     /// Some versions of Compose copy such a secret or config only into a new container.
@@ -63,16 +64,16 @@ pub(crate) struct Declarations {
 }
 
 impl Declared {
-    /// Reads these services of the `project`, without the keys and variables that `may_differ`.
+    /// Reads these services of the `project`, without the keys and variables that may differ.
     /// Fails if a takeover could not honour them.
     pub(crate) fn of(
         compose: &Compose,
         project: &Project,
         services: &[&str],
-        may_differ: &[String],
+        settings: &Settings,
         deadline: Deadline<'_>,
     ) -> Result<Self, ServiceError> {
-        let whole = &project.whole;
+        let (whole, may_differ) = (&project.whole, &settings.may_differ);
         let used = |kind| services.iter().flat_map(move |it| used_by(whole, it, kind));
         let files = Vec::from_iter(COPIED_IN.into_iter().flat_map(used));
         let variables = BTreeSet::from_iter(files.iter().filter_map(|it| it["environment"].as_str()));
@@ -86,6 +87,12 @@ impl Declared {
         values.retain(|name, _| !may_differ.contains(name));
         used("networks").try_for_each(|it| require_network(it, deadline))?;
 
+        let contents = |it: &Value| match (it["environment"].as_str(), it["file"].as_str()) {
+            (Some(name), _) => json!(values.get(name)),
+            (_, Some(file)) => json!(checksum(file.as_ref(), &settings.directory)),
+            _ => Value::Null,
+        };
+        let with_value = |it: &Value| json!([it, contents(it)]);
         let mut declared = BTreeMap::new();
         for service in services {
             let mut keys = BTreeMap::new();
@@ -98,8 +105,6 @@ impl Declared {
                 if COMPARED_OTHERWISE.contains(&&**key) || may_differ.contains(key) || is_unset(value) {
                     continue;
                 }
-                let with_value =
-                    |it: &Value| json!([it, it["environment"].as_str().and_then(|it| values.get(it))]);
                 let referred = Vec::from_iter(used_by(whole, service, key).map(with_value));
                 let mut value = json!([with_images(key, value.clone(), deadline)?, referred]);
                 make_relative(&mut value, &compose.folder());
@@ -108,11 +113,10 @@ impl Declared {
             declared.insert((*service).to_owned(), keys);
         }
         let sources = compose.files_to_copy().into_iter();
+        let sources = sources.map(|it| json!(fs::read_to_string(it).ok()));
         Ok(Self {
             version: compose.ask(&["version", "--short"], deadline)?.trim().to_owned(),
-            sources: sources
-                .map(|it| fs::read_to_string(it).unwrap_or_default())
-                .collect(),
+            sources: sources.chain(files.iter().copied().map(contents)).collect(),
             services: declared,
             copies_files: files.iter().any(|it| it["file"].is_null()),
         })
@@ -184,6 +188,15 @@ fn used_by<'a>(whole: &'a Value, service: &str, key: &'a str) -> impl Iterator<I
         _ => Vec::new(),
     };
     names.into_iter().map(move |name| &whole[key][name])
+}
+
+/// The checksum of a secret's or config's file, unless that moves with the `directory`.
+fn checksum(file: &Path, directory: &Path) -> Option<u64> {
+    let file = file
+        .canonicalize()
+        .ok()
+        .filter(|it| !it.starts_with(directory) && it.is_file())?;
+    Some(xxhash_rust::xxh3::xxh3_64(&fs::read(file).ok()?))
 }
 
 /// Compose creates all networks but the external ones.
