@@ -42,6 +42,28 @@ fn debians_redis_survives_all_faults_and_can_be_taken_out_again() {
 }
 
 #[test]
+fn a_unit_moves_with_its_address() {
+    let Some(site) = Site::new() else { return };
+    let address = format!("{}00", outlive_harness::Machines::address('a'));
+    for host in ['a', 'b'] {
+        site.on(host, "systemctl enable --now redis-server");
+    }
+    site.follow_with(GUIDE, "Protect Redis", |it| {
+        it.replace("--unit", &format!("--address {address}/24 --unit"))
+    });
+    let redis = |command| {
+        let script = format!("REDISCLI_AUTH=secret timeout 9 redis-cli -e -h {address} {command}");
+        site.try_on('c', &script)
+    };
+    site.await_pair();
+    redis("set order paid").unwrap();
+    site.apply(HostEvent::CutPower, &['a']);
+    eventually("b answers at the address", || {
+        redis("get order").is_ok_and(|it| it == "paid\n")
+    });
+}
+
+#[test]
 fn debians_postgresql_survives_all_faults() {
     let Some(site) = Site::new() else { return };
     for host in ['a', 'b'] {

@@ -63,6 +63,8 @@ pub(super) struct Owner {
     arriving: Option<Software>,
     /// Names another folder in which the program might have to start, until that is said.
     hint: Option<String>,
+    /// A port of the program that another process had before the present run.
+    taken_port: Option<u16>,
 }
 
 /// The directory, owned by this host.
@@ -154,6 +156,7 @@ impl Owner {
         let owner = Self {
             run: None,
             stage: None,
+            taken_port: ports::taken(host, &directory),
             _watchdog: Watchdog::start(host, &directory)?,
             held: Held {
                 protected: Protected::new(host, &directory),
@@ -282,6 +285,7 @@ impl Owner {
     }
 
     fn end_run(&mut self, host: &Host<'_>, cleanup: Cleanup) -> Aftermath {
+        let is_killed = self.run.as_ref().is_some_and(|it| !it.has_ended);
         let (mut error, mut keeps_stage) = (None, cleanup == Cleanup::Failure);
         if let Some((run, stage)) = self.run.take().zip(self.stage.as_mut()) {
             (keeps_stage, error) = run.end(host, stage, cleanup);
@@ -297,11 +301,17 @@ impl Owner {
             matches!(cleanup, Cleanup::Failure | Cleanup::Abort),
         );
         host.pass_on(directory.remarks());
+        // An engine keeps the published ports of a killed container for a moment.
+        let is_others = |port: &u16| !is_killed || self.taken_port == Some(*port);
+        self.taken_port = has_failed
+            .then(|| ports::taken(host, directory))
+            .flatten()
+            .filter(is_others);
         Aftermath {
             loss: self.held.loss(),
             error,
             has_lost_pages,
-            taken_port: has_failed.then(|| ports::taken(host, directory)).flatten(),
+            taken_port: self.taken_port,
             is_nearly_full: directory.is_nearly_full(),
             may_undo_first_start: has_failed && host.service.is_interrupted() && host.peers.have_all_ended(),
         }

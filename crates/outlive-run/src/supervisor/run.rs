@@ -72,6 +72,8 @@ pub(super) struct Run {
     /// When it was last seen not to serve.
     unready_at: Instant,
     is_asked_to_end: bool,
+    /// It needs no kill, because it has exited or has not started.
+    pub(super) has_ended: bool,
     has_exited: bool,
     /// It was said that the disk hangs or fails.
     has_disk_problem: bool,
@@ -172,6 +174,7 @@ impl Run {
             broken: None,
             unready_at: Instant::now(),
             is_asked_to_end: false,
+            has_ended: false,
             has_exited: false,
             has_disk_problem: false,
             runaway: None,
@@ -211,6 +214,7 @@ impl Run {
             .into_iter()
             .for_each(|text| host.remark(text));
         if let Some(end) = &view.end {
+            self.has_ended = true;
             self.has_exited = matches!(end, End::Exited { .. });
             if !self.is_asked_to_end {
                 host.orders.await_any(ORDER_WITHIN);

@@ -43,6 +43,8 @@ pub(crate) struct Container {
 struct State {
     status: String,
     exit_code: i32,
+    /// Why the engine's last attempt to start it has failed.
+    error: String,
     health: Option<Health>,
 }
 
@@ -193,6 +195,9 @@ impl Container {
         let was_killed = code == KILLED && self.volumes().any(|it| it.is_writable);
         PartFailure {
             what: match &*self.state.status {
+                "created" if !self.state.error.is_empty() => {
+                    format!("{part} could not be started: {}", self.state.error)
+                }
                 "created" => format!("{part} was created, but not started"),
                 "restarting" => {
                     format!("{part} has ended with exit code {code}, and its engine starts it again")
@@ -368,6 +373,17 @@ mod tests {
             ["the service db has no container"]
         );
         assert!(!other.is_changing && state("", container("db", "created", 0, "", &Value::Null)).is_changing);
+    }
+
+    #[test]
+    fn a_container_that_could_not_start_shows_the_error_of_its_engine() {
+        let refused = json!({"State": {"Status": "created", "Error": "port is already allocated"}});
+        let judged = state("", container("db", "", 0, "", &refused));
+        assert!(
+            judged.failures[0]
+                .what
+                .ends_with("could not be started: port is already allocated")
+        );
     }
 
     #[test]

@@ -10,7 +10,7 @@ mod declared;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-pub(crate) use self::compose::{Compose, Options};
+pub(crate) use self::compose::{Compose, Options, Replaced};
 pub(crate) use self::declared::{Declarations, Declared};
 use super::engine::Engine;
 use super::inspected::{self, Container};

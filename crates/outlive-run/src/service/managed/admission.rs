@@ -12,7 +12,6 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, io};
 
-use outlive_identity::durable::{self, Mode, folder_of};
 use serde_json::json;
 
 use super::Managed;
@@ -37,22 +36,17 @@ pub(super) fn install(directory: &Path, managed: &Managed) -> Result<(), Service
         let command = words.map(|it| json!(it).to_string().replace('%', "%%")).join(" ");
         let texts = [
             format!(
-                "Description=Outlive's check whether the container %i may start\nDefaultDependencies=no\nCollectMode=inactive-or-failed\n[Service]\nType=oneshot\nSlice=system.slice\nLogLevelMax=notice\nSyslogLevel=notice\nTimeoutStartSec=20\nExecStart={command} %i"
+                "Description=Outlive's check whether the container %i may start\nDefaultDependencies=no\nCollectMode=inactive-or-failed\n[Service]\nType=oneshot\nSlice=system.slice\nLogLevelMax=notice\nSyslogLevel=notice\nTimeoutStartSec=20\nExecStart={command} %i\n"
             ),
             format!(
-                "Wants={name}@%j.service\nAfter={name}@%j.service\nAssertPathExists=!{}/%j",
+                "Wants={name}@%j.service\nAfter={name}@%j.service\nAssertPathExists=!{}/%j\n",
                 refusals.display()
             ),
         ];
         files_of(directory)
             .iter()
             .zip(texts)
-            .try_for_each(|(file, text)| {
-                let text =
-                    format!("# Written by `outlive run`, and removed by its --put-back.\n[Unit]\n{text}\n");
-                durable::create_folder(folder_of(file), 0o755)?;
-                durable::replace(file, text.as_bytes(), Mode::Exactly(0o644))
-            })
+            .try_for_each(|(file, text)| conditions::write_unit_file(file, &text))
     };
     match conditions::are_possible() {
         true => write().map_err(ServiceError::io(format!(
@@ -64,9 +58,7 @@ pub(super) fn install(directory: &Path, managed: &Managed) -> Result<(), Service
 
 pub(super) fn remove(directory: &Path) -> io::Result<()> {
     let [unit, drop_in] = files_of(directory);
-    unless_missing(fs::remove_file(&drop_in))?;
-    // It stays if it has other drop-ins.
-    let _ = fs::remove_dir(folder_of(&drop_in));
+    conditions::remove_drop_in(&drop_in)?;
     unless_missing(fs::remove_file(unit))?;
     forget_refusals(directory)
 }

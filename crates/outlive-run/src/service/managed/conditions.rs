@@ -20,6 +20,7 @@ use crate::service::container::engine::Engine;
 
 /// Where an administrator's settings for units are.
 pub(super) const UNITS: &str = "/etc/systemd/system";
+const HEADING: &str = "# Written by `outlive run`, and removed by its --put-back.\n[Unit]\n";
 
 /// Whether systemd manages this host.
 pub(super) fn are_possible() -> bool {
@@ -101,23 +102,28 @@ fn write(directory: &Path, units: &BTreeSet<String>, are_all: bool) -> io::Resul
     let others = names.filter_map(|name| name.strip_suffix(".d").map(str::to_owned));
     let stale = Vec::from_iter(others.filter(|it| are_all && !units.contains(it) && file(it).exists()));
     let is_current = |unit: &str| {
-        fs::read_to_string(file(unit)).is_ok_and(|has| text(unit, directory).is_ok_and(|it| it == has))
+        fs::read_to_string(file(unit))
+            .is_ok_and(|has| text(unit, directory).is_ok_and(|it| has.ends_with(&it)))
     };
     let new = Vec::from_iter(units.iter().filter(|it| !is_current(it)).cloned());
     for unit in &new {
-        durable::create_folder(folder_of(&file(unit)), 0o755)?;
-        durable::replace(
-            &file(unit),
-            text(unit, directory)?.as_bytes(),
-            Mode::Exactly(0o644),
-        )?;
+        write_unit_file(&file(unit), &text(unit, directory)?)?;
     }
-    for unit in &stale {
-        fs::remove_file(file(unit))?;
-        // It stays if it has other drop-ins.
-        let _ = fs::remove_dir(folder_of(&file(unit)));
-    }
+    stale.iter().try_for_each(|it| remove_drop_in(&file(it)))?;
     Ok([new, stale].concat())
+}
+
+/// Writes a unit or a drop-in. The `text` begins in its section `[Unit]`.
+pub(super) fn write_unit_file(file: &Path, text: &str) -> io::Result<()> {
+    durable::create_folder(folder_of(file), 0o755)?;
+    durable::replace(file, [HEADING, text].concat().as_bytes(), Mode::Exactly(0o644))
+}
+
+pub(super) fn remove_drop_in(file: &Path) -> io::Result<()> {
+    unless_missing(fs::remove_file(file))?;
+    // The folder stays if it has other drop-ins.
+    let _ = fs::remove_dir(folder_of(file));
+    Ok(())
 }
 
 fn is_of_container(unit: &str) -> bool {
@@ -139,7 +145,7 @@ fn text(unit: &str, directory: &Path) -> io::Result<String> {
         sign_of_backup(directory),
     );
     Ok(format!(
-        "# Written by `outlive run`, and removed by its --put-back. Only the owner meets both.\n[Unit]\n{check}PathIsMountPoint={}\n{check}PathExists=!{}\n",
+        "# Only the owner meets both.\n{check}PathIsMountPoint={}\n{check}PathExists=!{}\n",
         path.replace('%', "%%"),
         sign.display()
     ))

@@ -10,7 +10,7 @@ use crate::service::ServiceError;
 use crate::service::command::Deadline;
 use crate::service::container::engine::Engine;
 use crate::service::container::inspected::Container;
-use crate::service::container::project::{Compose, Declared, Options};
+use crate::service::container::project::{Compose, Declared, Options, Replaced};
 use crate::service::container::volumes::{Places, Storage};
 use crate::service::container::{hostnames, inspected};
 
@@ -33,7 +33,7 @@ impl ManagedService {
         deadline: Deadline<'_>,
     ) -> Result<StartPlan, ServiceError> {
         let plan = self.choose(state, record, deadline)?;
-        if let Some(difference) = self.difference(&plan, state, record)? {
+        if let Some(difference) = self.difference(&plan, plan.declared.as_ref(), state, record)? {
             return Err(ServiceError::Refused(difference));
         }
         let places = self.places(&plan.setups, plan.compose.as_ref());
@@ -93,28 +93,20 @@ impl ManagedService {
         if !self.accepts_changes() || record.is_others() {
             wanted.extend(record.parts.keys().cloned());
         }
-        let wanted = &wanted & &compose.all_services(deadline)?;
-        let services = Vec::from_iter(wanted.iter().map(String::as_str));
-        let project = compose.project(&services, deadline)?;
-        plan.declared = Some(Declared::of(
-            &compose,
-            &project,
-            &services,
-            &self.settings,
-            deadline,
-        )?);
-        if !is_new && !self.accepts_changes() && self.are_current(&plan, state, record)? {
-            return Ok(plan);
+        let declared = Declared::of(&compose, |it| wanted.contains(it), &self.settings, deadline)?;
+        let is_kept = !is_new && !self.accepts_changes();
+        if !(is_kept && self.are_current(&plan, &declared, state, record)?) {
+            let count = |part| {
+                record
+                    .parts
+                    .get(part)
+                    .filter(|_| is_kept)
+                    .map_or(0, |it| it.count)
+            };
+            plan.counts = declared.services().map(|it| (it.to_owned(), count(it))).collect();
+            plan.setups = declared.setups(deadline)?;
         }
-        let count = |part: &String| {
-            record
-                .parts
-                .get(part)
-                .filter(|_| !self.accepts_changes())
-                .map_or(0, |it| it.count)
-        };
-        plan.counts = wanted.iter().map(|part| (part.clone(), count(part))).collect();
-        plan.setups = project.setups(&services, deadline)?;
+        plan.declared = Some(declared);
         Ok(plan)
     }
 
@@ -123,6 +115,7 @@ impl ManagedService {
     fn are_current(
         &self,
         plan: &StartPlan,
+        declared: &Declared,
         state: &ServiceState,
         record: &Record,
     ) -> Result<bool, ServiceError> {
@@ -138,12 +131,12 @@ impl ManagedService {
             setups_of(&**name).count() == theirs.count && setups_of(&**name).all(is_alike)
         });
         Ok(are_alike
-            && plan.declared.as_ref().is_none_or(|it| !it.copies_files)
+            && !declared.copies_files
             && state
                 .containers
                 .iter()
                 .all(|it| hostnames::lacking(it, record).is_none())
-            && self.difference(plan, state, record)?.is_none())
+            && self.difference(plan, Some(declared), state, record)?.is_none())
     }
 
     /// Creates what is missing, and moves the volumes into the mounted directory. Returns the parts
@@ -170,9 +163,15 @@ impl ManagedService {
             .into_iter()
             .for_each(remark);
         if let Some(compose) = compose.filter(|_| !plan.counts.is_empty()) {
-            // The last owner's own containers stay as they are, even if its files have changed.
-            let may_replace = record.parts.is_empty() || self.accepts_changes();
-            compose.create(&plan.counts, &record, may_replace, deadline)?;
+            let replaced = if record.is_others() {
+                Replaced::All(&record)
+            } else if record.parts.is_empty() || self.accepts_changes() {
+                Replaced::Outdated
+            } else {
+                // The last owner's own containers stay as they are, even if its files have changed.
+                Replaced::None
+            };
+            compose.create(&plan.counts, replaced, deadline)?;
             state = self.inspect(deadline)?;
         }
         let missing = plan
@@ -197,7 +196,10 @@ impl ManagedService {
         record.ensure_key();
         record.declared = plan.declared.as_ref().map(|it| it.digests(&record.key));
         let setups = self.setups(&self.inspect(deadline)?, &record, deadline)?;
-        let is_compared = |it: &&Setup| plan.setups.iter().any(|planned| planned.image.is_same(&it.image));
+        let is_compared = |it: &&Setup| {
+            let mut planned = plan.setups.iter().filter(|planned| planned.part == it.part);
+            planned.any(|planned| planned.image.is_same(&it.image))
+        };
         if let Some(other) = setups
             .iter()
             .find(|it| self.is_bound_by(&record) && !is_compared(it))
@@ -281,6 +283,7 @@ impl ManagedService {
     fn difference(
         &self,
         plan: &StartPlan,
+        declared: Option<&Declared>,
         state: &ServiceState,
         record: &Record,
     ) -> Result<Option<String>, ServiceError> {
@@ -308,7 +311,7 @@ impl ManagedService {
             ))
         };
         let declared = || {
-            let own = plan.declared.as_ref()?.digests(&record.key);
+            let own = declared?.digests(&record.key);
             record.declared_difference(&own, file?)
         };
         let lack = || state.unit.as_ref()?.lack();

@@ -159,10 +159,7 @@ impl ManagedService {
         let Some(compose) = self.compose(state, record) else {
             return Ok(());
         };
-        let all = compose.all_services(deadline)?;
-        let services = Vec::from_iter(all.iter().map(String::as_str).filter(|it| record.has(it)));
-        let project = compose.project(&services, deadline)?;
-        let declared = Declared::of(&compose, &project, &services, &self.settings, deadline)?;
+        let declared = Declared::of(&compose, |it| record.has(it), &self.settings, deadline)?;
         record.declared = Some(declared.digests(&record.key));
         Ok(())
     }

@@ -45,6 +45,15 @@ pub(crate) struct Compose {
     pub(crate) options: Options,
 }
 
+/// The existing containers that Compose replaces when it creates the missing ones.
+#[derive(Clone, Copy)]
+pub(crate) enum Replaced<'a> {
+    None,
+    Outdated,
+    /// The new ones get the host names in this record of another host.
+    All(&'a Record),
+}
+
 impl Options {
     /// Those that have created this container.
     pub(crate) fn of(container: &Container, file: &Path) -> Self {
@@ -186,27 +195,25 @@ impl Compose {
         })
     }
 
-    /// Creates so many containers of each service. It neither pulls nor builds. After another host,
-    /// it replaces them all, and gives them the host names in the `record`. Otherwise it replaces
-    /// the outdated ones, if it `may_replace` any.
+    /// Creates so many containers of each service. It neither pulls nor builds.
     pub(crate) fn create(
         &self,
         counts: &BTreeMap<String, usize>,
-        record: &Record,
-        may_replace: bool,
+        replaced: Replaced<'_>,
         deadline: Deadline<'_>,
     ) -> Result<(), ServiceError> {
         let mut command = self.command(&["up", "--no-start", "--no-deps", "--no-build", "--pull=never"]);
-        command.args(match record.is_others() {
-            true => Some("--force-recreate"),
-            false => (!may_replace).then_some("--no-recreate"),
+        command.args(match replaced {
+            Replaced::None => Some("--no-recreate"),
+            Replaced::Outdated => None,
+            Replaced::All(_) => Some("--force-recreate"),
         });
         let scaled = counts.iter().filter(|(_, count)| **count > 0);
         command.args(scaled.map(|(service, count)| format!("--scale={service}={count}")));
         command.arg("--").args(counts.keys());
-        if !record.is_others() {
+        let Replaced::All(record) = replaced else {
             return call(command, deadline).map(drop);
-        }
+        };
         hostnames::giving(record, deadline, |relay| {
             command.env_remove("DOCKER_CONTEXT").env("DOCKER_HOST", relay);
             call(command, deadline).map(drop)

@@ -1,4 +1,4 @@
-//! What a project's files declare beyond the [setup](crate::service::managed::record::Setup) of its
+//! What a project's files declare beyond the [setup](Setup) of its
 //! containers: hooks, secrets, networks, limits and every other key.
 //!
 //! Compose reads the files at each start, so two hosts run the same only if these agree too.
@@ -17,7 +17,7 @@ use crate::service::command::Deadline;
 use crate::service::container::engine::Engine::Docker;
 use crate::service::container::image::is_unset;
 use crate::service::managed::Settings;
-use crate::service::managed::record::digest;
+use crate::service::managed::record::{Setup, digest};
 
 /// Keys that the setup or the record stands for, and those that say only how an image is got.
 const COMPARED_OTHERWISE: [&str; 14] = [
@@ -45,6 +45,7 @@ const COPIED_IN: [&str; 2] = ["secrets", "configs"];
 
 /// The declarations on this host.
 pub(crate) struct Declared {
+    project: Project,
     version: String,
     /// The contents of the project's files, secrets and configs.
     sources: Vec<Value>,
@@ -64,15 +65,17 @@ pub(crate) struct Declarations {
 }
 
 impl Declared {
-    /// Reads these services of the `project`, without the keys and variables that may differ.
-    /// Fails if a takeover could not honour them.
+    /// Reads the wanted services that the files have, without the keys and variables that may
+    /// differ. Fails if a takeover could not honour them.
     pub(crate) fn of(
         compose: &Compose,
-        project: &Project,
-        services: &[&str],
+        is_wanted: impl Fn(&str) -> bool,
         settings: &Settings,
         deadline: Deadline<'_>,
     ) -> Result<Self, ServiceError> {
+        let all = compose.all_services(deadline)?;
+        let services = Vec::from_iter(all.iter().map(String::as_str).filter(|it| is_wanted(it)));
+        let project = compose.project(&services, deadline)?;
         let (whole, may_differ) = (&project.whole, &settings.may_differ);
         let used = |kind| services.iter().flat_map(move |it| used_by(whole, it, kind));
         let files = Vec::from_iter(COPIED_IN.into_iter().flat_map(used));
@@ -94,7 +97,7 @@ impl Declared {
         };
         let with_value = |it: &Value| json!([it, contents(it)]);
         let mut declared = BTreeMap::new();
-        for service in services {
+        for service in &services {
             let mut keys = BTreeMap::new();
             for (key, value) in whole["services"][service].as_object().into_iter().flatten() {
                 if OUTSIDE.contains(&&**key) {
@@ -119,7 +122,17 @@ impl Declared {
             sources: sources.chain(files.iter().copied().map(contents)).collect(),
             services: declared,
             copies_files: files.iter().any(|it| it["file"].is_null()),
+            project,
         })
+    }
+
+    pub(crate) fn services(&self) -> impl Iterator<Item = &str> {
+        self.services.keys().map(String::as_str)
+    }
+
+    /// Those of the containers that Compose would create.
+    pub(crate) fn setups(&self, deadline: Deadline<'_>) -> Result<Vec<Setup>, ServiceError> {
+        self.project.setups(&Vec::from_iter(self.services()), deadline)
     }
 
     pub(crate) fn digests(&self, key: &str) -> Declarations {
