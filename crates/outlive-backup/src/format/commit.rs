@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::frame::{self, Kind};
 use super::pack::Loose;
+use super::pauses::Pauses;
 use super::purpose::{Copies, Purpose};
 use super::schedule::Schedule;
 use super::{Head, Id, optional};
@@ -40,6 +41,7 @@ pub(crate) struct State {
     pub(crate) schedule: Schedule,
     /// In the backup of one region: its copies when it was last seen.
     pub(crate) copies: Option<Copies>,
+    pub(crate) pauses: Pauses,
 }
 
 /// What [`Id::FIRST_HEAD`] holds.
@@ -83,6 +85,8 @@ pub(crate) struct Commit {
     schedule: Schedule,
     #[serde(deserialize_with = "optional")]
     pub(crate) copies: Option<Copies>,
+    #[serde(deserialize_with = "optional")]
+    pauses: Pauses,
 }
 
 /// How many earlier commits a commit replaces.
@@ -127,6 +131,17 @@ impl State {
         self.heads.contains_key(SITE)
     }
 
+    /// The latest time that any head reaches.
+    pub(crate) fn known_ms(&self) -> u64 {
+        self.heads.values().map(|head| head.known_ms()).max().unwrap_or(0)
+    }
+
+    /// Records the time since then, if it is long.
+    pub(crate) fn note_pause(&mut self, now_ms: u64) {
+        let known_ms = self.known_ms();
+        self.pauses.note(known_ms, now_ms);
+    }
+
     /// The commit that leads from the last of `bases` to this state.
     pub(crate) fn commit_over(&self, bases: &[Base], level: Level) -> Commit {
         let nothing = Base::default();
@@ -149,12 +164,14 @@ impl State {
             pieces: pieces.collect(),
             schedule: self.schedule,
             copies: self.copies,
+            pauses: self.pauses.clone(),
         }
     }
 
     /// Goes from the state of a commit's last base to that of the commit.
     pub(crate) fn apply(&mut self, number: u64, commit: Commit) -> Result<Base> {
         (self.root, self.schedule, self.copies) = (commit.root, commit.schedule, commit.copies);
+        self.pauses = commit.pauses;
         self.heads.retain(|name, _| !commit.dropped.contains(name));
         for head in commit.heads {
             self.heads.insert(head.name.clone(), Arc::new(head));

@@ -10,6 +10,7 @@ mod history;
 pub(crate) mod key;
 pub(crate) mod layer;
 pub(crate) mod pack;
+pub(crate) mod pauses;
 mod presence;
 pub(crate) mod purpose;
 mod schedule;

@@ -51,6 +51,11 @@ impl Schedule {
         (self.last_run_ms, self.pauses_ms) = (at_ms, [pause_ms, self.pauses_ms[0]]);
     }
 
+    /// Forgets that a run was later than this time.
+    pub(crate) fn rewind(&mut self, to_ms: u64) {
+        self.last_run_ms = self.last_run_ms.min(to_ms);
+    }
+
     /// `None` if no further run is expected.
     pub(crate) fn max_age(&self) -> Option<Duration> {
         let learnt_ms =

@@ -56,6 +56,17 @@ pub(crate) fn last_from(store: &Store, index: &[Entry], at: u64) -> Result<Optio
     }
 }
 
+/// Takes that leaf and all later ones out of the index, and returns it.
+pub(crate) fn pop_last_from(store: &Store, index: &mut Vec<Entry>, at: u64) -> Result<Option<Entry>> {
+    loop {
+        index.retain(|entry| entry.first <= at);
+        match index.pop() {
+            Some(node) if node.level > 0 => index.extend(children(store, node)?),
+            leaf => return Ok(leaf),
+        }
+    }
+}
+
 fn children(store: &Store, node: Entry) -> Result<Vec<Entry>> {
     let inner: Vec<Entry> = store.record(node.object, Kind::Entries)?;
     let is_ordered = inner.is_sorted_by(|a, b| a.last < b.first);

@@ -20,7 +20,7 @@ use crate::format::commit::{self, Format, Heads, Level, State};
 use crate::format::frame;
 use crate::format::pack::Loose;
 use crate::format::purpose::{Copies, Purpose};
-use crate::{Error, Result};
+use crate::{Error, Result, now_ms};
 
 /// Commits that stay, in case the newest is damaged.
 const KEPT: usize = 4;
@@ -112,6 +112,7 @@ impl Log {
         occasion: Occasion,
     ) -> Result<()> {
         let state = &mut self.newest.state;
+        state.note_pause(now_ms());
         (state.heads, state.loose) = (heads, loose);
         if let Some((purpose, copies)) = settings {
             (state.root.purpose, state.copies) = (Some(purpose), Some(copies));

@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use outlive::writing::RegionKind;
 
-use super::{Plan, Scope, millis, report, retention, roster};
+use super::{Plan, Scope, millis, report, retention, rewind, roster};
 use crate::format::Head;
 use crate::format::commit::{Format, Root, State};
 use crate::store::folder;
-use crate::store::heads::MOST_SKEW_MS;
 use crate::{Error, Result, now_ms};
 
 /// Units by which a commit names its site. The most recently seen ones stay.
@@ -114,15 +113,8 @@ impl Plan<'_> {
             self.require_restored(state)?;
             disown(state);
         }
-        if state
-            .heads
-            .values()
-            .any(|head| head.known_ms() > now_ms() + MOST_SKEW_MS)
-        {
-            return Err(Error::Refused(format!(
-                "the backup in {place} ends in the future, so new states would get wrong times: correct this host's clock, or back up to a new place"
-            )));
-        }
+        rewind::unless_current(self.store, state)?;
+        state.note_pause(now_ms());
         if is_first {
             retention::check_consent(self, state)?;
         }

@@ -84,7 +84,8 @@ pub(super) fn sweep(ledger: &Ledger<'_>, store: &Store, occasion: Occasion, is_f
 fn expire(ledger: &Ledger<'_>, store: &Store, keep_for_ms: u64) -> Result<bool> {
     let (heads, mut limits) = (ledger.heads(), BTreeMap::new());
     let store = &store.with_loose(ledger.store.view().loose());
-    let limit_of = |head: &Head| limit_ms(head, keep_for_ms);
+    let pauses = ledger.pauses();
+    let limit_of = |head: &Head| limit_ms(head, keep_for_ms, &pauses);
     for (name, head) in &heads {
         limits.insert(name.clone(), kept_from_ms(store, head, limit_of(head))?);
     }

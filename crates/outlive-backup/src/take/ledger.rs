@@ -14,6 +14,7 @@ use super::report::Report;
 use super::sweep::{Drafts, Sweep, Swept};
 use super::{Event, Plan, Summary, common_time, millis};
 use crate::format::commit::{Heads, SITE, State};
+use crate::format::pauses::Pauses;
 use crate::format::{Head, Id};
 use crate::store::heads;
 use crate::store::log::{Log, Occasion};
@@ -172,6 +173,13 @@ impl<'a> Ledger<'a> {
             .iter()
             .map(|(name, it)| (name.clone(), Arc::clone(&it.head)))
             .collect()
+    }
+
+    /// The long pauses until now.
+    pub(super) fn pauses(&self) -> Pauses {
+        let mut state = lock(&self.log).0.state().clone();
+        state.note_pause(now_ms());
+        state.pauses
     }
 
     pub(super) fn head(&self, name: &str) -> Arc<Head> {

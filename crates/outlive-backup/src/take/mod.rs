@@ -25,6 +25,7 @@ mod reach;
 mod report;
 mod reread;
 mod retention;
+mod rewind;
 mod roster;
 mod run;
 mod sample;

@@ -3,6 +3,7 @@
 use super::{Plan, millis};
 use crate::format::Head;
 use crate::format::commit::State;
+use crate::format::pauses::Pauses;
 use crate::store::index;
 use crate::{Error, Result, Store, now_ms};
 
@@ -32,7 +33,7 @@ pub(super) fn check_consent(plan: &Plan<'_>, state: &State) -> Result<()> {
         // it. This may then be the usual job, so only what expires at once counts.
         let is_unknown = before_ms.is_none() && (state.root.units.is_empty() || head.kept_from_ms > 0);
         let kept_ms = match is_unknown {
-            true => kept_from_ms(store, head, limit_ms(head, keep_for_ms))?,
+            true => kept_from_ms(store, head, limit_ms(head, keep_for_ms, &state.pauses))?,
             false => now_ms().saturating_sub(keep_for_ms).min(current.until_ms),
         };
         stored_ms += u128::from(current.until_ms.saturating_sub(from_ms));
@@ -50,7 +51,7 @@ pub(super) fn check_consent(plan: &Plan<'_>, state: &State) -> Result<()> {
 }
 
 /// The earliest time that a restore must reach.
-pub(super) fn limit_ms(head: &Head, keep_for_ms: u64) -> u64 {
+pub(super) fn limit_ms(head: &Head, keep_for_ms: u64, pauses: &Pauses) -> u64 {
     // The owner's or the manager's clock must agree, so that one clock cannot remove the past.
     let commits = head
         .current
@@ -58,7 +59,7 @@ pub(super) fn limit_ms(head: &Head, keep_for_ms: u64) -> u64 {
         .flat_map(|span| &span.parts)
         .map(|part| part.reach.time_ms());
     let agreed_ms = commits.max().unwrap_or(head.presence.seen_ms);
-    now_ms().min(agreed_ms).saturating_sub(keep_for_ms)
+    pauses.retained_from(now_ms().min(agreed_ms), keep_for_ms)
 }
 
 /// The last state before the limit stays, also if a gap follows it.

@@ -163,7 +163,7 @@ impl<'a> Writer<'a> {
         if let Some(why) = self.tails[at].read(own.map_or(0, |part| part.until_ms))? {
             self.flush()?;
             let tail = &mut self.tails[at];
-            let was_known = at == 0 && self.head.current.is_some();
+            let was_known = at == 0 && self.head.current.is_some() && !tail.track.position.is_empty();
             if let (0, Some(span)) = (at, &self.head.current) {
                 let history = &mut self.head.history;
                 if why == Break::OtherRegion {

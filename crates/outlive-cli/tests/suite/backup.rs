@@ -1,6 +1,7 @@
 //! `outlive backup` and `outlive restore` as processes. `outlive-backup` tests their logic.
 
 mod alarms;
+mod jumps;
 mod keys;
 mod s3;
 mod whole_site;
