@@ -46,11 +46,16 @@ impl Reports {
         (report.generation == region.generation).then(|| (member.clone(), report.heard))
     }
 
-    /// The time of the last report, of any generation, if it calls this member in sync.
+    /// The time of the last report, of any generation, if it calls this member in sync or only
+    /// late. Either way the owner's connection has lasted, so the unit cannot have gone back.
     pub(crate) fn confirmed(&self, region: RegionId, unit: UnitId) -> Option<Instant> {
         let reports = lock(&self.last);
         let report = reports.get(&region)?;
-        is_in_sync(&report.members, unit).then_some(report.heard)
+        let is_late = report
+            .members
+            .iter()
+            .any(|it| it.unit == unit && it.percent == 100);
+        (is_late || is_in_sync(&report.members, unit)).then_some(report.heard)
     }
 
     /// The minimum of copies that the region's present owner goes by, if it has said that.

@@ -11,6 +11,7 @@ use outlive_layout::bugs::is_made;
 use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, WITNESS_BYTES};
 
 use super::events::Events;
+use super::pace::Pace;
 use super::timeouts::LONG_SILENCE;
 
 /// How much a mirror that no acknowledgement waits for may lag behind, in operations and in written
@@ -77,9 +78,10 @@ pub(super) struct Connection {
     pub(super) incarnation: u64,
     /// Whether the unit's medium can persist.
     pub(super) persists: bool,
-    /// What is in flight, each with the bytes that it writes, and their sum.
-    in_flight: VecDeque<(Sent, u64)>,
+    in_flight: VecDeque<InFlight>,
+    /// The bytes that those operations write.
     bytes: u64,
+    pub(super) pace: Pace,
     /// When an operation last completed.
     pub(super) progressed: Instant,
     /// When the unit last heard this owner, if that is tracked.
@@ -103,6 +105,14 @@ pub(super) struct Connection {
     pub(super) floor: Option<FloorRecord>,
 }
 
+/// An operation that has not completed.
+pub(super) struct InFlight {
+    pub(super) sent: Sent,
+    bytes: u64,
+    /// When it was posted, if it is a flush of the owner.
+    pub(super) flushes_since: Option<Instant>,
+}
+
 type Posted = Result<(), FabricError>;
 
 impl Connection {
@@ -117,6 +127,7 @@ impl Connection {
             persists: session.persist.is_some(),
             in_flight: VecDeque::new(),
             bytes: 0,
+            pace: Pace::default(),
             progressed: Instant::now(),
             contact: Contact::default(),
             watches_output: false,
@@ -162,7 +173,13 @@ impl Connection {
             Operation::Checksum(offset, len) => endpoint.post_checksum(key, offset, len),
             Operation::Persist(offset, len) => endpoint.post_persist(key, offset, len),
         }?;
-        self.in_flight.push_back((sent, bytes));
+        let flushes_since =
+            matches!((sent, operation), (Sent::Op(_), Operation::Persist(..))).then(Instant::now);
+        self.in_flight.push_back(InFlight {
+            sent,
+            bytes,
+            flushes_since,
+        });
         self.bytes += bytes;
         self.has_posted = true;
         Ok(())
@@ -208,17 +225,15 @@ impl Connection {
         Ok(true)
     }
 
-    /// What the oldest operation in flight was for. It has completed.
-    pub(super) fn completed(&mut self) -> Option<Sent> {
-        let (sent, bytes) = self.in_flight.pop_front()?;
-        self.bytes -= bytes;
-        Some(sent)
+    /// Takes the oldest operation in flight, which has completed.
+    pub(super) fn completed(&mut self) -> Option<InFlight> {
+        self.in_flight.pop_front().inspect(|it| self.bytes -= it.bytes)
     }
 
     /// Number of the owner's oldest operation in flight.
     pub(super) fn oldest_op(&self) -> Option<u64> {
-        self.in_flight.iter().find_map(|(sent, _)| match sent {
-            Sent::Op(number) => Some(*number),
+        self.in_flight.iter().find_map(|it| match it.sent {
+            Sent::Op(number) => Some(number),
             _ => None,
         })
     }
@@ -228,7 +243,7 @@ impl Connection {
     }
 
     pub(super) fn is_aligning(&self) -> bool {
-        self.in_flight.iter().any(|(sent, _)| *sent == Sent::Aligning)
+        self.in_flight.iter().any(|it| it.sent == Sent::Aligning)
     }
 
     /// How long a request to the unit has been outstanding without a sign of life.
@@ -246,7 +261,7 @@ impl Connection {
 
     /// Whether it has a quarter of [`MAX_LAG`] in the owner's operations.
     pub(super) fn lags(&self) -> bool {
-        let is_owners = |(sent, _): &&(Sent, u64)| matches!(sent, Sent::Op(_));
+        let is_owners = |it: &&InFlight| matches!(it.sent, Sent::Op(_));
         self.in_flight.iter().filter(is_owners).count() > MAX_LAG.0 / 4
     }
 

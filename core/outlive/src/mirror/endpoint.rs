@@ -12,6 +12,7 @@ mod aligning;
 mod contact;
 mod gaps;
 mod hearing;
+mod lateness;
 mod logging;
 mod loss;
 mod polling;

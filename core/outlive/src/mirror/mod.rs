@@ -19,6 +19,7 @@ mod member_links;
 mod members;
 mod nearest;
 mod ops;
+mod pace;
 mod quorum;
 mod reporting;
 mod resync;

@@ -31,7 +31,7 @@ const EAGER_FOR: Duration = Duration::from_secs(30);
 pub(crate) enum MemberState {
     /// Has every committed set, or votes.
     InSync,
-    /// Gets new sets, and this much of the rest, in percent.
+    /// Gets new sets, and this much of the rest, in percent. Only a late mirror has 100.
     Resyncing(u32),
     Unreachable,
 }

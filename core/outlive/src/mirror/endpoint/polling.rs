@@ -84,7 +84,9 @@ impl Mirrors {
         if let Err(Refusal::Media(_) | Refusal::DiskFull(_) | Refusal::Unreadable(_)) = result {
             self.status.footprint().set_suspect(self.quorum.unit(index), true);
         }
-        match (connection.completed(), result) {
+        let completed = connection.completed();
+        let flushed_since = completed.as_ref().and_then(|it| it.flushes_since);
+        match (completed.map(|it| it.sent), result) {
             (Some(Sent::Op(number)), result) => self.complete_op(index, number, result),
             (Some(Sent::Found), Ok(_)) => connection.is_ready = true,
             (Some(Sent::Aligning), answer) => self.members[index].answers.push(answer.ok()),
@@ -104,6 +106,9 @@ impl Mirrors {
             (Some(_), Err(refusal)) => self.lose(index, &Loss::of_refusal(&refusal)),
             (_, Ok(_)) => self.lose(index, &Loss::Other("an answer of another kind".to_owned())),
             (None, Err(refusal)) => self.lose(index, &Loss::of_refusal(&refusal)),
+        }
+        if let Some(since) = flushed_since {
+            self.note_flush(index, since);
         }
     }
 

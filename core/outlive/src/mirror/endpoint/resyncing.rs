@@ -289,7 +289,7 @@ impl Mirrors {
             let member = |index: usize| {
                 let state = match &self.resync {
                     _ if !connected.contains(index) => MemberState::Unreachable,
-                    Some(resync) if resync.target == index => MemberState::Resyncing(resync.percent()),
+                    Some(resync) if resync.target == index => MemberState::Resyncing(resync.percent().min(99)),
                     _ if self.late().contains(index) => MemberState::Resyncing(100),
                     _ if in_sync.contains(index) => MemberState::InSync,
                     _ if !self.quorum.is_mirror(index) && votes.contains(index) => MemberState::InSync,

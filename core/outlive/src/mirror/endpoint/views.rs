@@ -11,7 +11,7 @@ use outlive_layout::{MemberRole, UnitId};
 use super::super::connection::Connection;
 use super::super::members::Members;
 use super::super::quorum::USUAL_MEMBERS;
-use super::super::timeouts::{LATE, LONG_SILENCE, Lag};
+use super::super::timeouts::LONG_SILENCE;
 use super::{BLOCK, Loss, Member, Mirrors};
 use crate::clock::now_ns;
 
@@ -138,56 +138,12 @@ impl Mirrors {
         }
     }
 
-    /// Marks mirrors that [lag too long](Lag::is_too_long) behind another one as late, so that the
-    /// next view leaves them out. If all are slow or silent, none is marked.
-    ///
-    /// A late mirror still gets every operation. So it has everything as soon as it has completed
-    /// them, even if its unit was only busy and the other mirror is lost at that very moment.
-    pub(super) fn mark_late(&mut self) {
-        let Some((since, took, done)) = self.ops.late().filter(|_| self.owns) else {
-            return;
-        };
-        let in_sync = self.quorum.in_sync();
-        let (late, others) = (since.elapsed().saturating_sub(took), in_sync.and(done).count());
-        if late < LATE || others == 0 {
-            return;
-        }
-        let lagging = self.writing().without(done).without(self.late());
-        for index in (0..self.members.len()).filter(|index| lagging.contains(*index)) {
-            let member = &mut self.members[index];
-            let silent = member.connection.as_ref().map_or(late, Connection::silent_for);
-            // The only other copy may be far behind on a slow link, as long as it moves on.
-            let second_copy = member.connection.as_ref().filter(|_| others == 1);
-            let late = second_copy.map_or(late, |it| late.min(it.progressed.elapsed()));
-            let lag = Lag {
-                late,
-                silent: silent.saturating_sub(self.stalls.allowance()),
-                others,
-            };
-            if in_sync.contains(index) {
-                if lag.is_too_long(self.status.least_copies()) {
-                    tracing::warn!(region = %self.region, unit = member.address, ?late, ?silent, "a mirror is late: going on without it");
-                    (member.late_since, member.late_with) = (Some(Instant::now()), self.ops.first());
-                    self.doubt_hearing();
-                }
-            } else if self
-                .quorum
-                .awaited()
-                .is_some_and(|awaited| !awaited.contains(index))
-                && member.connection.as_ref().is_some_and(Connection::is_far_behind)
-            {
-                // It is being resynced, and lags too far behind to be kept.
-                self.lose(index, &Loss::Silent(format!("no answer within {LATE:?}")));
-            }
-        }
-    }
-
     /// The mirrors that the next view should name: those in sync that are not lost or late, and
     /// late ones that have everything again.
     ///
     /// R5: a late mirror has got every operation since a view named it, so it needs no comparison.
     fn present(&self) -> Members {
-        let timely = self.quorum.in_sync().and(self.writing()).without(self.late());
+        let timely = self.timely();
         let returns = |index: &usize| {
             let member = &self.members[*index];
             let oldest = member.connection.as_ref().and_then(Connection::oldest_op);
@@ -195,11 +151,16 @@ impl Mirrors {
             let is_due = |since: Instant| match timely.count() {
                 0 => true,
                 1 => has_moved,
-                _ => has_moved && since.elapsed() >= LEFT_OUT_FOR,
+                _ => has_moved && since.elapsed() >= LEFT_OUT_FOR && !self.would_slow(*index),
             };
             member.late_since.is_some_and(is_due) && self.has_all_acknowledged(*index)
         };
         timely.or((0..self.members.len()).filter(returns).collect())
+    }
+
+    /// The mirrors in sync that are neither lost nor late.
+    pub(super) fn timely(&self) -> Members {
+        self.quorum.in_sync().and(self.writing()).without(self.late())
     }
 
     /// The mirrors that are left out because they were late, and are still connected.
