@@ -155,6 +155,22 @@ impl Folder {
         file::write(&self.at(AUTHORITY), trusted_pem, 0o644)
     }
 
+    /// Makes this the folder of one party, whose certificate a trusted authority has issued.
+    ///
+    /// # Errors
+    /// [`IdentityError::File`].
+    pub fn install(
+        &self,
+        party: Party,
+        credentials: &Credentials,
+        trusted_pem: &str,
+    ) -> Result<(), IdentityError> {
+        let _held = self.lock()?;
+        file::write(&self.key_path(party), &credentials.key_pem, 0o600)?;
+        file::write(&self.certificate_path(party), &credentials.certificate_pem, 0o644)?;
+        file::write(&self.at(AUTHORITY), trusted_pem, 0o644)
+    }
+
     /// Replaces a file in the folder atomically and durably. Only its owner can read it.
     ///
     /// # Errors

@@ -77,9 +77,8 @@ impl Manager {
         ];
         if can_have_units {
             let shared = Arc::clone(&shared);
-            tasks.push(
-                tokio::spawn(async move { shared.regions.mirror_single_copies().await }).abort_handle(),
-            );
+            tasks
+                .push(tokio::spawn(async move { shared.regions.give_default_copies().await }).abort_handle());
         }
         let manager = Self {
             kept: Arc::new(Kept { shared, tasks }),

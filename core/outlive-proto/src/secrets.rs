@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::v1::{
     AdmitRequest, AttachRequest, ClientAccess, ConsoleLinkResponse, InviteResponse, Opened, RedeemResponse,
+    WitnessTrust,
 };
 
 /// Printed in place of a secret.
@@ -24,6 +25,12 @@ impl fmt::Debug for InviteResponse {
 impl fmt::Debug for RedeemResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RedeemResponse").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for WitnessTrust {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WitnessTrust").finish_non_exhaustive()
     }
 }
 

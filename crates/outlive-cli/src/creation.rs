@@ -11,8 +11,8 @@ use crate::progress;
 /// The mirrors of a region that a command creates.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Copies {
-    /// Mirrors of a new region, each on another host; default: 2 if the manager has units on
-    /// three hosts (the third one votes), else 1
+    /// Mirrors of a new region, each on another host; default: 3 on three hosts, 2 if one of them
+    /// only votes, and 1 on fewer
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     copies: Option<u32>,
     /// Let commits to a new region wait while fewer mirrors than this are in sync; default: 2 for

@@ -98,6 +98,14 @@ fn of_site(error: &SiteError) -> Failure {
             Exit::Usage,
             "put the folder back, or join again with --join TOKEN --new-medium; only if the site is gone, start with --recover",
         ),
+        SiteError::NoWitness(_) => (
+            Exit::Usage,
+            "leave --witness out; `outlive unit add ADDRESS --witness` keeps new mirrors from a host",
+        ),
+        SiteError::WitnessMoved(_) => (
+            Exit::Usage,
+            "join at the new address with a new medium and trust folder, and remove the old host with `outlive host rm`",
+        ),
         SiteError::Unfinished => (Exit::Usage, "start it with --join TOKEN again"),
         SiteError::Removed => (
             Exit::Usage,

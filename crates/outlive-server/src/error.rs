@@ -182,6 +182,12 @@ pub enum SiteError {
     /// The trust folder lacks the authority's key.
     #[error("hosts sign their own certificates, and {} lacks authority.key.pem", .0.display())]
     NoKey(PathBuf),
+    /// A witness was asked for, and the trust folder is that of a whole host or server.
+    #[error("{} is the trust folder of a host or server with a manager, and not of a witness", .0.display())]
+    NoWitness(PathBuf),
+    /// A witness was given another address than this one, which its certificate names.
+    #[error("the site knows this witness at {0}, and a witness cannot move")]
+    WitnessMoved(String),
     /// The medium is a host's, and the trust folder is not.
     #[error("the record {} says that this medium belongs to a site, but the trust folder {} has no site.json", .record.display(), .trust.display())]
     NoFolder {

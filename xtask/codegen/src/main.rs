@@ -19,11 +19,12 @@ const DEFINITIONS: [&str; 8] = [
     "outlive/v1/unit.proto",
 ];
 /// Messages whose `Debug` is written by hand in `src/secrets.rs`, to omit the secret.
-const WITH_SECRETS: [&str; 7] = [
+const WITH_SECRETS: [&str; 8] = [
     ".outlive.v1.ClientAccess",
     ".outlive.v1.ConsoleLinkResponse",
     ".outlive.v1.InviteResponse",
     ".outlive.v1.RedeemResponse",
+    ".outlive.v1.WitnessTrust",
     ".outlive.v1.Opened",
     ".outlive.v1.AdmitRequest",
     ".outlive.v1.AttachRequest",

@@ -141,6 +141,16 @@ impl CopyRule {
         copies: 2,
         min_copies: 1,
     };
+    /// The default where three hosts may hold mirrors.
+    pub const THREE: Self = Self {
+        copies: 3,
+        min_copies: 2,
+    };
+    /// The rule of a region on its way to [`THREE`](Self::THREE), while its mirrors are filled.
+    pub const FILLING_THREE: Self = Self {
+        copies: 3,
+        min_copies: 1,
+    };
 
     /// # Errors
     /// [`CatalogError::Copies`] unless `1 <= min_copies <= copies <= 3`.

@@ -49,7 +49,7 @@ pub struct Purpose {
     pub backup_places: UsedPlaces,
     /// Set by the restore of a whole site, which recognises its own regions by it.
     pub restore_mark: u64,
-    /// It was created with the default number of copies, in a site with too few hosts for mirrors.
+    /// It is to get the default mirrors and minimum, and lacks the hosts or the copies for them.
     pub awaits_mirrors: bool,
     /// It holds the copy of a pair's state, whose timers and consumers wait for an operator.
     pub is_inactive: bool,

@@ -13,7 +13,7 @@ use outlive_proto::v1::{
     RenewCertificateRequest, ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest,
     ResizeRegionRequest, RestartRequest, RestoreIdentityRequest, RestorePurposeRequest, RestoreTrustRequest,
     RevokeIdentityRequest, Role, ScrubRegionRequest, StartRequest, StatusRequest, SwitchoverRequest,
-    TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
+    TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest, WitnessRequest,
 };
 
 use crate::access::rights::Want;
@@ -324,6 +324,18 @@ impl Call for RedeemRequest {
 
     fn subject(&self) -> Option<&str> {
         Some(&self.name)
+    }
+}
+
+impl Call for WitnessRequest {
+    const ACT: Act = Act::ChangeUnits;
+
+    fn want(&self) -> Want<'_> {
+        Want::Redeem
+    }
+
+    fn subject(&self) -> Option<&str> {
+        Some(&self.address)
     }
 }
 

@@ -9,7 +9,7 @@ use outlive_proto::v1::{
     FormatLevelRequest, FormatLevelResponse, HostList, InviteRequest, InviteResponse, ListDataPortsRequest,
     ListDataPortsResponse, MirrorRegionRequest, MoveMemberRequest, RedeemRequest, RedeemResponse, Region,
     RemoveUnitRequest, RemoveUnitResponse, ReportDamageRequest, ReportDamageResponse, ScrubRegionRequest,
-    ScrubRegionResponse, TendRequest, TendResponse, UnitMember, units_server,
+    ScrubRegionResponse, TendRequest, TendResponse, UnitMember, WitnessRequest, WitnessTrust, units_server,
 };
 use tonic::{Request, Response, Status, async_trait};
 
@@ -159,6 +159,27 @@ impl Site for Service {
             let address = request.host.clone().unwrap_or_default().unit;
             let hosts = shared.membership.add_host(request).await?;
             audit_unit_change(&shared.units, &caller, &address);
+            Ok(hosts)
+        })
+        .await
+    }
+
+    async fn certify_witness(
+        &self,
+        request: Request<WitnessRequest>,
+    ) -> Result<Response<WitnessTrust>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            shared.grants.open_rate.check(&caller)?;
+            shared.membership.certify_witness(&caller, &request).await
+        })
+        .await
+    }
+
+    async fn add_witness(&self, request: Request<WitnessRequest>) -> Result<Response<HostList>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            shared.grants.open_rate.check(&caller)?;
+            let hosts = shared.membership.add_witness(&caller, &request).await?;
+            audit_unit_change(&shared.units, &caller, &request.address);
             Ok(hosts)
         })
         .await

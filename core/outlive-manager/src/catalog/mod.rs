@@ -116,16 +116,19 @@ impl Catalog {
         self.read().state.copy_rule(layout_id(region))
     }
 
-    /// The regions that are only on this unit, and should be mirrored. A recovery leaves every
-    /// region with one copy, and with the rule that it had before.
+    /// The regions that are only on this unit and should be mirrored, and those whose minimum is
+    /// still to rise. A recovery leaves every region with one copy.
     pub(crate) fn lacking_mirrors(&self, is_recovered: bool) -> Vec<RegionId> {
         let state = &self.read().state;
         let awaits_mirrors = |id| state.purposes().get(&id).is_some_and(|it| it.awaits_mirrors);
         let lacking = state.regions().filter(|entry| {
-            entry.kind == RegionKind::Checkpoint
-                && state.members(entry.region).is_none()
-                && state.copy_rule(entry.region) != CopyRule::ONE
-                && (is_recovered || awaits_mirrors(entry.region))
+            let (rule, awaits) = (state.copy_rule(entry.region), awaits_mirrors(entry.region));
+            match state.members(entry.region) {
+                Some(_) => awaits && rule == CopyRule::FILLING_THREE,
+                None => {
+                    entry.kind == RegionKind::Checkpoint && rule != CopyRule::ONE && (is_recovered || awaits)
+                }
+            }
         });
         lacking.map(|entry| RegionId(entry.region.0)).collect()
     }

@@ -39,9 +39,19 @@ impl Membership {
         self: &Arc<Self>,
         request: AddHostRequest,
     ) -> Result<HostList, ControlError> {
-        let network = self.host_network()?;
         let host = request.host.filter(|host| !host.manager.is_empty());
         let host = host.ok_or_else(|| invalid("a host needs a manager"))?;
+        self.enter_host(entry_of(UnitId::default(), &host), &request.unit)
+            .await
+    }
+
+    /// Adds a host or a witness, if the `unit` with this id answers at its address.
+    pub(super) async fn enter_host(
+        self: &Arc<Self>,
+        entry: UnitEntry,
+        unit: &[u8],
+    ) -> Result<HostList, ControlError> {
+        let (network, host) = (self.host_network()?, host_of(entry.clone()));
         let address = &host.unit;
         label::check("a host's address", address)?;
         // Before attaching, which would supersede this manager at one of its own units.
@@ -49,7 +59,7 @@ impl Membership {
             message: format!("the site's manager cannot reach this host at {address}: {error}"),
             ..error
         })?;
-        if answering != request.unit {
+        if answering != unit {
             return Err(ControlError::new(
                 ErrorCode::WrongAddress,
                 format!("for the site's manager, {address} leads to another host than this one"),
@@ -63,7 +73,7 @@ impl Membership {
                 ),
             ));
         }
-        self.add_entry(entry_of(UnitId::default(), &host)).await?;
+        self.add_entry(entry).await?;
         self.announce_hosts(None).await;
         let listed = self.units.directory().unwrap_or_default().units;
         let list = network.known.list();

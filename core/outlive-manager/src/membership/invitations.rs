@@ -20,6 +20,7 @@ use crate::error::invalid;
 use crate::label;
 use crate::membership::identities::to_proto;
 use crate::membership::identity_entry::{check_issue, issued_to, unknown};
+use crate::membership::witnesses::BY_WITNESS;
 use crate::names::subject;
 use crate::site::certificates::{Signer, ms_between};
 
@@ -116,13 +117,12 @@ impl Membership {
         caller: &Caller,
         request: &RedeemRequest,
     ) -> Result<RedeemResponse, ControlError> {
+        if request.request.starts_with(BY_WITNESS) {
+            return Err(invalid("a witness does not get the authority's key"));
+        }
         let signer = self.signer()?;
         let _locked = self.identities_locked_for(caller, &Want::Redeem).await?;
-        let known = self.units.identity(caller.name.as_str());
-        let used = used_up(known, &caller.serial.0, request, now_ms());
-        let used =
-            used.map_err(|why| ControlError::new(ErrorCode::TokenRefused, format!("the token {why}")))?;
-        let mut change = vec![Record::IdentitySet { identity: used }];
+        let mut change = vec![self.use_token(caller, request)?];
         let mut answer = RedeemResponse {
             authorities: signer.trusted_pem.clone(),
             managers: self.units.manager_group().unwrap_or_default().listed,
@@ -155,6 +155,18 @@ impl Membership {
         Ok(answer)
     }
 
+    /// The record that the caller's token was used for this request.
+    pub(super) fn use_token(&self, caller: &Caller, request: &RedeemRequest) -> Result<Record, ControlError> {
+        let known = self.units.identity(caller.name.as_str());
+        match used_up(known, &caller.serial.0, request, now_ms()) {
+            Ok(identity) => Ok(Record::IdentitySet { identity }),
+            Err(why) => Err(ControlError::new(
+                ErrorCode::TokenRefused,
+                format!("the token {why}"),
+            )),
+        }
+    }
+
     /// Voids all tokens, because an identity loses its rights: it may have made or received any of
     /// them. The caller holds the directory lock.
     pub(super) async fn void_tokens(&self) -> Result<(), ControlError> {
@@ -175,7 +187,7 @@ impl Membership {
         }
     }
 
-    fn signer(&self) -> Result<std::sync::Arc<Signer>, ControlError> {
+    pub(super) fn signer(&self) -> Result<std::sync::Arc<Signer>, ControlError> {
         let signer = self.units.certificates.signer();
         signer.ok_or_else(|| invalid("tokens need a manager that holds the authority's key"))
     }

@@ -16,6 +16,7 @@ pub(crate) mod renewal;
 pub(crate) mod site_backup;
 pub(crate) mod unit_changes;
 pub(crate) mod upgrade;
+mod witnesses;
 mod zones;
 
 use std::sync::Arc;

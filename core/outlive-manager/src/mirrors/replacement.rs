@@ -125,7 +125,7 @@ impl Replacement {
             });
         }
         if is_surplus && !is_lost {
-            self.check_room(region)?;
+            self.check_room(region, 0)?;
             if !self.are_in_sync(region, &others) {
                 return Ok(Next::Nothing);
             }
@@ -168,10 +168,12 @@ impl Replacement {
         (staying.len() >= wanted(region, role)).then_some(staying)
     }
 
-    /// The last member of a role that has enough others. The region has another rule now, or a unit
-    /// that was to be emptied is used again after all.
+    /// The last member of a role that has enough others, or a mirror on a unit that is only to vote.
+    /// The region has another rule now, or a unit that was to be emptied is used again after all.
     fn surplus_member(&self, region: &KnownRegion) -> Option<UnitId> {
-        let members = members_of(region);
+        let mut members = members_of(region).to_vec();
+        let only_votes = |id| self.units.unit(id).is_some_and(|unit| unit.entry().witness);
+        members.sort_by_key(|(id, role)| *role == MemberRole::Mirror && only_votes(*id));
         [MemberRole::Mirror, MemberRole::Witness]
             .into_iter()
             .find_map(|role| {
@@ -200,6 +202,11 @@ impl Replacement {
         role: MemberRole,
         leaving: Option<UnitId>,
     ) -> Result<Placed<'_>, ControlError> {
+        self.placement
+            .place(&self.constraints(region, leaving), &[role], region.size)
+    }
+
+    fn constraints(&self, region: &KnownRegion, leaving: Option<UnitId>) -> Constraints<'static> {
         let surplus = self.surplus_member(region);
         let mut constraints = Constraints::default();
         for (id, held) in members_of(region).iter().filter(|(id, _)| Some(*id) != leaving) {
@@ -211,7 +218,7 @@ impl Replacement {
                 None => {}
             }
         }
-        self.placement.place(&constraints, &[role], region.size)
+        constraints
     }
 
     /// Whether the surplus member must leave first and join again, because the unit that could
@@ -229,18 +236,21 @@ impl Replacement {
     }
 
     /// Checks that a unit can take the role that a region lacks, once the surplus member has left.
+    /// It must have room for `further` bytes too.
     ///
     /// # Errors
     /// `NO_SPACE`.
-    pub(crate) fn check_room(&self, region: &KnownRegion) -> Result<(), ControlError> {
-        let unit = lacking_role(region).map(|role| self.unit_for(region, role, self.surplus_member(region)));
+    pub(crate) fn check_room(&self, region: &KnownRegion, further: u64) -> Result<(), ControlError> {
+        let constraints = self.constraints(region, self.surplus_member(region));
+        let unit = lacking_role(region)
+            .map(|role| self.placement.place(&constraints, &[role], region.size + further));
         unit.transpose().map(drop)
     }
 
     /// Whether a region's members differ from its rule, and can follow it.
     pub(crate) fn can_change_roles(&self, region: &KnownRegion) -> bool {
         let differs = lacking_role(region).is_some() || self.surplus_member(region).is_some();
-        differs && self.check_room(region).is_ok()
+        differs && self.check_room(region, 0).is_ok()
     }
 
     /// Whether a member is lost or is to be emptied, and another unit can take its place.

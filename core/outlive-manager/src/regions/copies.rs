@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::Regions;
 use crate::access::call::Call;
 use crate::access::call_audit;
-use crate::access::rights::Want;
+use crate::access::rights::{Sight, Want};
 use crate::error::invalid;
 use crate::limits;
 use crate::names::no_such_region;
@@ -47,20 +47,34 @@ impl Regions {
         request: &MirrorRegionRequest,
     ) -> Result<Region, ControlError> {
         let want = request.want();
-        let _turn = match self.units.authorised(caller, &want)?.members {
-            None => Some(self.mirroring.lock().await),
-            Some(_) => None,
+        let seen = self.units.authorised(caller, &want)?;
+        // The manager itself may be changing such a region.
+        let _turn = match seen.members.is_none() || seen.purpose.awaits_mirrors {
+            true => Some(self.mirroring.lock().await),
+            false => None,
         };
         let region = self.units.authorised(caller, &want)?.reached().await?;
         let is_mirrored = region.members.is_some();
         let is_checkpoint = region.kind == RegionKind::Checkpoint;
-        let min_copies = match request.min_copies {
-            0 if request.copies == region.rule.copies() => region.rule.min_copies(),
+        let (copies, min_copies) = match (request.copies, request.min_copies) {
+            (0, 0) => {
+                let rule = self.towards_default(&region);
+                (rule.copies(), rule.min_copies())
+            }
+            (0, least) => (region.rule.copies().max(2), least),
+            (copies, 0) if copies == region.rule.copies() => (copies, region.rule.min_copies()),
             asked => asked,
         };
-        let rule = copy_rule(request.copies, min_copies, is_checkpoint)?;
+        let rule = copy_rule(copies, min_copies, is_checkpoint)?;
+        if is_mirrored || rule == CopyRule::FILLING_THREE {
+            let is_default = (request.copies, request.min_copies) == (0, 0);
+            let is_rising = is_default || request.min_copies == 0 && region.purpose.awaits_mirrors;
+            self.set_awaits_mirrors(&region.name, is_rising && rule == CopyRule::FILLING_THREE)
+                .await?;
+        }
         let sets_minimum =
             is_mirrored && (request.min_copies != 0 || rule.min_copies() != region.rule.min_copies());
+        let is_recovered = region.is_below_minimum() || region.rule == CopyRule::FILLING_THREE;
         match (is_mirrored, rule) {
             (true, CopyRule::ONE) => {
                 let message = "a mirrored region cannot go back to one copy: copy it to another region";
@@ -74,7 +88,7 @@ impl Regions {
                 )));
             }
             // A recovered region gets its mirrors by itself, once there are hosts for them.
-            (false, rule) if region.is_below_minimum() && request.min_copies == 1 => {
+            (false, rule) if is_recovered && request.min_copies == 1 => {
                 self.set_rule(caller, &want, &region, rule).await?;
             }
             (false, rule) if rule != CopyRule::ONE => {
@@ -175,7 +189,7 @@ impl Regions {
     }
 
     /// Records another rule. The members follow it step by step (see `mirrors/replacement.rs`).
-    async fn set_rule(
+    pub(super) async fn set_rule(
         &self,
         caller: &Caller,
         want: &Want<'_>,
@@ -198,10 +212,12 @@ impl Regions {
                 );
                 return Err(ControlError::new(ErrorCode::UnitUnreachable, message));
             }
-            self.replacement.check_room(&KnownRegion {
+            let changed = KnownRegion {
                 rule,
                 ..region.known.clone()
-            })?;
+            };
+            self.replacement
+                .check_room(&changed, self.due_at_witness(&region))?;
         }
         let change = region.with_revision(Record::CopiesSet {
             region: region.region,
@@ -216,6 +232,21 @@ impl Regions {
         self.units.regions.notify(region.id, Kind::Present);
         self.reconcile.notify_one();
         Ok(())
+    }
+
+    /// The bytes of the mirrors that this region's witness is still to get for other regions.
+    fn due_at_witness(&self, region: &KnownRegion) -> u64 {
+        let witness = |of: &KnownRegion| {
+            let mut units = of.units.iter().map(|unit| unit.id());
+            units.find(|unit| of.role_of(*unit) == Some(MemberRole::Witness))
+        };
+        let all = self.units.page_in(Sight::All, "", limits::REGIONS);
+        let due = all
+            .iter()
+            .filter(|it| it.rule.copies() == 3 && witness(it).is_some());
+        due.filter(|it| witness(it) == witness(region))
+            .map(|it| it.size)
+            .sum()
     }
 }
 

@@ -22,7 +22,7 @@ use crate::regions::resize::{changed_meanwhile, rounded};
 use crate::site::majority::{every, too_few};
 use crate::site::new_part::{NewPart, PAGE_BYTES, members, rule_change, view_writes};
 use crate::site::parts::KnownRegion;
-use crate::site::placement::{Constraints, can_mirror};
+use crate::site::placement::{Constraints, default_rule};
 use crate::site::purpose::revised;
 use crate::site::store::Listing;
 use crate::unit::managed_unit::ManagedUnit;
@@ -168,12 +168,14 @@ impl Regions {
             .placement
             .place(&plan.constraints(), plan.rule.roles(), plan.size)
             .map_err(|error| {
-                let remedy = match self
-                    .placement
-                    .place(&plan.constraints(), &[MemberRole::Mirror], plan.size)
-                {
-                    Ok(_) => "one copy (--copies 1)",
-                    Err(_) => "less room (--size)",
+                let fits = |rule: CopyRule| {
+                    let placed = self.placement.place(&plan.constraints(), rule.roles(), plan.size);
+                    placed.is_ok()
+                };
+                let remedy = match (fits(CopyRule::TWO), fits(CopyRule::ONE)) {
+                    (true, _) => "two copies (--copies 2)",
+                    (_, true) => "one copy (--copies 1)",
+                    _ => "less room (--size)",
                 };
                 let message = format!("{}, or ask for {remedy}", error.message);
                 ControlError { message, ..error }
@@ -301,7 +303,7 @@ pub(crate) fn copy_rule(copies: u32, min_copies: u32, is_checkpoint: bool) -> Re
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OneCopy {
     Asked,
-    /// The manager mirrors it later (see `single_copies.rs`).
+    /// The manager mirrors it later (see `default_copies.rs`).
     TooFewHosts,
 }
 
@@ -349,10 +351,10 @@ impl Plan {
                 return Err(invalid("the request names no kind: checkpoint or raw"));
             }
         };
-        let could_mirror = can_mirror(units) && geometry.is_some();
         let copies = match request.copies {
-            0 if could_mirror || request.min_copies > 1 => 2,
-            copies => copies.max(1),
+            0 if geometry.is_some() => default_rule(units).copies().max(request.min_copies.min(2)),
+            0 => request.min_copies.clamp(1, 2),
+            copies => copies,
         };
         let rule = copy_rule(copies, request.min_copies, geometry.is_some())?;
         let mut owners = request.owners.clone();

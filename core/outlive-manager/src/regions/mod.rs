@@ -4,11 +4,11 @@ pub(crate) mod access_lists;
 pub(crate) mod copies;
 pub(crate) mod create;
 pub(crate) mod creations;
+mod default_copies;
 pub(crate) mod delete;
 mod moves;
 pub(crate) mod rename;
 pub(crate) mod resize;
-mod single_copies;
 
 use std::sync::Arc;
 

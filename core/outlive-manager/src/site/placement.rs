@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use outlive_layout::catalog::{MAX_UNITS, footprint};
+use outlive_layout::catalog::{CopyRule, MAX_UNITS, footprint};
 use outlive_layout::view::WITNESS_BYTES;
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::v1::{Distance, ErrorCode};
@@ -216,16 +216,16 @@ impl Drop for Placed<'_> {
     }
 }
 
-/// Whether the units are enough to mirror a region: three hosts, of which two can hold mirrors. A
-/// unit that is unreachable counts, so that the default does not depend on the moment.
-pub(crate) fn can_mirror(all: &[Arc<ManagedUnit>]) -> bool {
-    are_enough(all.iter().filter(|unit| !unit.entry().draining))
+/// The copies of a new region. A unit that is unreachable counts, so that the default does not
+/// depend on the moment.
+pub(crate) fn default_rule(all: &[Arc<ManagedUnit>]) -> CopyRule {
+    rule_for(all.iter().filter(|unit| !unit.entry().draining))
 }
 
 /// Whether the site promises mirrors. A unit's removal ends that promise, but neither a drain nor a
 /// recovery does.
 pub(crate) fn promises_mirrors(all: &[Arc<ManagedUnit>]) -> bool {
-    are_enough(all.iter()) || is_recovered(all)
+    rule_for(all.iter()) != CopyRule::ONE || is_recovered(all)
 }
 
 /// Whether the site was recovered from one medium.
@@ -234,13 +234,18 @@ pub(crate) fn is_recovered(all: &[Arc<ManagedUnit>]) -> bool {
         .any(|unit| Epoch::of(unit.catalog.revision()) != Epoch::FIRST)
 }
 
-fn are_enough<'a>(mut units: impl Iterator<Item = &'a Arc<ManagedUnit>>) -> bool {
+/// Mirrors need three hosts, of which one may only vote.
+fn rule_for<'a>(units: impl Iterator<Item = &'a Arc<ManagedUnit>>) -> CopyRule {
     let (mut voting, mut holding) = (BTreeSet::new(), BTreeSet::new());
-    units.any(|unit| {
+    for unit in units {
         voting.insert(host_of(unit));
         holding.extend((!unit.entry().witness).then(|| host_of(unit)));
-        voting.len() >= 3 && holding.len() >= 2
-    })
+    }
+    match (voting.len(), holding.len()) {
+        (_, 3..) => CopyRule::THREE,
+        (3.., 2) => CopyRule::TWO,
+        _ => CopyRule::ONE,
+    }
 }
 
 fn part_text(role: MemberRole, size: u64) -> String {

@@ -5289,7 +5289,8 @@ pub struct CopyReport {
     pub unit: ::prost::alloc::vec::Vec<u8>,
     #[prost(enumeration = "CopyState", tag = "2")]
     pub state: i32,
-    /// How much of a mirror is resynced.
+    /// How much of a mirror is resynced. One that is mending at 100 needs no resync: it has got every
+    /// write since it was in sync, and is only late.
     #[prost(uint32, tag = "3")]
     pub percent: u32,
 }
@@ -5409,7 +5410,7 @@ pub struct MirrorRegionRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     /// 1, 2 or 3. A mirrored region cannot go back to 1. For a region on one unit, 1 records that this
-    /// is intended.
+    /// is intended. 0: those of a new region, but no fewer than it has, nor than 2.
     #[prost(uint32, tag = "2")]
     pub copies: u32,
     /// See Region.min_copies. 0: unchanged if `copies` is, else as for a new region.
@@ -7617,6 +7618,32 @@ pub struct RedeemResponse {
     pub hosts: ::core::option::Option<HostList>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WitnessRequest {
+    /// Random bytes that stay the same in all calls of this host.
+    #[prost(bytes = "vec", tag = "1")]
+    pub nonce: ::prost::alloc::vec::Vec<u8>,
+    /// `host:port` of the unit's listener for managers.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    /// The id of the unit that must answer there.
+    #[prost(bytes = "vec", tag = "3")]
+    pub unit: ::prost::alloc::vec::Vec<u8>,
+}
+/// The first three fields are in PEM.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct WitnessTrust {
+    #[prost(string, tag = "1")]
+    pub authorities: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub certificate: ::prost::alloc::string::String,
+    /// The key of that certificate.
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub hosts: ::core::option::Option<HostList>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddHostRequest {
     #[prost(message, optional, tag = "1")]
     pub host: ::core::option::Option<Host>,
@@ -7817,6 +7844,50 @@ pub mod site_client {
             req.extensions_mut().insert(GrpcMethod::new("outlive.v1.Site", "AddHost"));
             self.inner.unary(req, path, codec).await
         }
+        /// Uses up a host's token for the certificate of a unit that only votes. It may be repeated.
+        pub async fn certify_witness(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WitnessRequest>,
+        ) -> std::result::Result<tonic::Response<super::WitnessTrust>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Site/CertifyWitness",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Site", "CertifyWitness"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds that unit, once it listens. The caller presents the same token.
+        pub async fn add_witness(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WitnessRequest>,
+        ) -> std::result::Result<tonic::Response<super::HostList>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Site/AddWitness",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Site", "AddWitness"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7848,6 +7919,16 @@ pub mod site_server {
         async fn add_host(
             &self,
             request: tonic::Request<super::AddHostRequest>,
+        ) -> std::result::Result<tonic::Response<super::HostList>, tonic::Status>;
+        /// Uses up a host's token for the certificate of a unit that only votes. It may be repeated.
+        async fn certify_witness(
+            &self,
+            request: tonic::Request<super::WitnessRequest>,
+        ) -> std::result::Result<tonic::Response<super::WitnessTrust>, tonic::Status>;
+        /// Adds that unit, once it listens. The caller presents the same token.
+        async fn add_witness(
+            &self,
+            request: tonic::Request<super::WitnessRequest>,
         ) -> std::result::Result<tonic::Response<super::HostList>, tonic::Status>;
     }
     #[derive(Debug)]
@@ -8040,6 +8121,92 @@ pub mod site_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AddHostSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Site/CertifyWitness" => {
+                    #[allow(non_camel_case_types)]
+                    struct CertifyWitnessSvc<T: Site>(pub Arc<T>);
+                    impl<T: Site> tonic::server::UnaryService<super::WitnessRequest>
+                    for CertifyWitnessSvc<T> {
+                        type Response = super::WitnessTrust;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WitnessRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Site>::certify_witness(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CertifyWitnessSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Site/AddWitness" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddWitnessSvc<T: Site>(pub Arc<T>);
+                    impl<T: Site> tonic::server::UnaryService<super::WitnessRequest>
+                    for AddWitnessSvc<T> {
+                        type Response = super::HostList;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WitnessRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Site>::add_witness(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddWitnessSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -192,7 +192,8 @@ impl Session {
     /// Gives a checkpoint region two or three full `copies`, on different hosts. The region may be
     /// in use. Returns when that is decided: the region's owner resyncs the new mirror. For a
     /// region with one copy, 1 records that this is
-    /// [intended](crate::status::SingleCopy::is_intended).
+    /// [intended](crate::status::SingleCopy::is_intended). 0 gives it the mirrors and, once they
+    /// are filled, the minimum of a new region.
     ///
     /// # Errors
     /// [`Error::NoSuchRegion`]; [`Error::NoSpace`] if there are too few units or hosts;

@@ -5,6 +5,7 @@ use std::io::{IsTerminal, stdout};
 use outlive_identity::date;
 use outlive_media::MediaSpec;
 use outlive_server::daemon::host::{Event, Serving};
+use outlive_server::daemon::unit::Ready;
 use serde_json::json;
 
 use super::control::{add_contacts, contacts_text};
@@ -25,6 +26,25 @@ pub(super) fn print(event: &Event<'_>, media: &MediaSpec, output: Output) -> Res
             };
             output.result(&json!({"event": event, "managers": serving.managers}), || {
                 text.to_owned()
+            })
+        }
+        Event::Voting(Ready {
+            admin,
+            data,
+            incarnation,
+        }) => {
+            let event = json!({
+                "event": "ready",
+                "witness": true,
+                "admin": admin.to_string(),
+                "data": data.to_string(),
+                "media": media.to_string(),
+                "incarnation": incarnation,
+            });
+            output.result(&event, || {
+                format!(
+                    "ready: a witness, admin {admin}, data {data}, medium {media}, incarnation {incarnation}"
+                )
             })
         }
         Event::Removed => output.result(&json!({"event": "removed"}), || {

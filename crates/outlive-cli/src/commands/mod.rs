@@ -26,6 +26,7 @@ pub(crate) mod load;
 pub(crate) mod log;
 pub(crate) mod login;
 pub(crate) mod manager;
+mod mirror;
 mod move_member;
 pub(crate) mod orders;
 pub(crate) mod proxy;

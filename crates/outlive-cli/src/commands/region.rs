@@ -20,6 +20,7 @@ use crate::quantity::{Retention, parse_size, whole_units};
 use crate::slots::Slots;
 use crate::{mirrors, open_args, views};
 
+use super::mirror::Mirror;
 use super::move_member::Move;
 use super::raw::{Read, Write};
 use super::remove::{self, Remove};
@@ -57,6 +58,9 @@ enum Action {
     #[command(visible_alias = "mv")]
     Rename(Rename),
     /// Change how many mirrors a region has, on different hosts, while it is in use
+    ///
+    /// Without options, it gets those of a new region, and keeps any further one. Commits do not
+    /// wait for the new mirrors: the minimum rises when they are filled.
     Mirror(Mirror),
     /// Move a mirror or the witness to another host, while the region is in use
     ///
@@ -114,19 +118,6 @@ struct Create {
     /// Succeed if a region of this name and kind exists, and leave it as it is
     #[arg(long)]
     if_missing: bool,
-}
-
-#[derive(Debug, Args)]
-struct Mirror {
-    name: String,
-    /// Number of mirrors; default: 2, or 3 if it has three. For a region that is not
-    /// mirrored, 1 tells `outlive status` that this is intended
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
-    copies: Option<u32>,
-    /// Let commits wait while fewer mirrors than this are in sync; default: unchanged. If the
-    /// number of mirrors changes, the default is 2 for three mirrors, and 1 for fewer
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
-    min_copies: Option<u32>,
 }
 
 #[derive(Debug, Args)]
@@ -292,26 +283,6 @@ impl Create {
             ));
         }
         output.result(&views::region(region), || format!("region {name} exists already"))
-    }
-}
-
-impl Mirror {
-    fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let session = invocation.session()?;
-        let copies = match self.copies {
-            Some(copies) => copies,
-            None => session.describe(&self.name)?.copies.max(2),
-        };
-        let region = session.mirror_with(&self.name, copies, self.min_copies.unwrap_or(0))?;
-        invocation.output.result(&views::region(&region), || {
-            let mirrors = region.members.iter().filter(|member| !member.witness).count();
-            let (name, has) = (&region.name, mirrors::text(&region));
-            match region.copies {
-                1 => format!("region {name} has one copy"),
-                copies if copies as usize == mirrors => format!("region {name} has {has}"),
-                copies => format!("region {name} is getting {copies} copies; now it has {has}"),
-            }
-        })
     }
 }
 

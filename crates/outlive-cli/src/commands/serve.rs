@@ -76,6 +76,10 @@ pub(crate) struct Serve {
     /// arguments with `ps`, so prefer the file or the variable
     #[arg(long, value_name = "TOKEN", env = "OUTLIVE_JOIN", hide_env_values = true)]
     join: Option<String>,
+    /// Join as a small host that only votes: it gets no mirrors, no manager and no context file, nor
+    /// the key of the site's authority. It remembers that
+    #[arg(long, conflicts_with_all = ["new_site", "peer", "recover"])]
+    witness: bool,
     /// Another host of this site, by its new --site, for when the others have new addresses too;
     /// may be repeated. For a host with its own --admin, give that port
     #[arg(long, value_name = "HOST[:PORT]")]
@@ -151,6 +155,11 @@ impl Serve {
                 trust.display()
             )));
         }
+        if self.witness && self.join.is_none() && !host::is_host(&trust) {
+            return Err(Failure::usage(
+                "--witness is for a host that joins a site: add --join",
+            ));
+        }
         if self.site.is_some() || self.join.is_some() || host::is_host(&trust) || host::is_joining(&trust) {
             return self.run_host(trust, unit, control, invocation);
         }
@@ -192,14 +201,16 @@ impl Serve {
             unit.grows = true;
         }
         let (media, output) = (unit.media.clone(), invocation.output);
-        host::run(&config, unit, control, |event| match event {
-            host::Event::Serving(serving) if serving.is_first => {
-                let log = self.background.log(serving.contacts.trust.join(LOG))?;
-                self.while_locked.as_deref().map_or(Ok(()), end_without_users)?;
-                host_events::print(&event, &media, output)?;
-                log.map_or(Ok(()), |log| log.take_over_output(output))
-            }
-            _ => host_events::print(&event, &media, output),
+        host::run(&config, unit, control, |event| {
+            let trust = match &event {
+                host::Event::Serving(serving) if serving.is_first => serving.contacts.trust,
+                host::Event::Voting(_) => &config.trust,
+                _ => return host_events::print(&event, &media, output),
+            };
+            let log = self.background.log(trust.join(LOG))?;
+            self.while_locked.as_deref().map_or(Ok(()), end_without_users)?;
+            host_events::print(&event, &media, output)?;
+            log.map_or(Ok(()), |log| log.take_over_output(output))
         })
     }
 
@@ -226,7 +237,7 @@ impl Serve {
         let mut config = HostConfig::new(trust, invocation.retry_for);
         config.token.clone_from(&self.join);
         config.peers.clone_from(&self.peer);
-        config.new_site = self.new_site;
+        (config.new_site, config.witness) = (self.new_site, self.witness);
         let given = &mut config.given;
         given.name.clone_from(&self.site);
         (given.control, given.data, given.admin) = (self.control.control, self.data, self.admin);

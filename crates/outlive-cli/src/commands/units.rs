@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use outlive::status::UnitView;
+use outlive::status::{RegionView, UnitView};
 use outlive::{Error, Session, UnitSpec};
 use outlive_proto::location::parse_zone;
 use outlive_server::daemon::unit_folders;
@@ -48,7 +48,7 @@ pub(super) struct Add {
     /// already has then keeps its --host and --witness
     #[arg(long, value_name = "NAME", value_parser = parse_zone)]
     zone: Option<String>,
-    /// The unit only votes about which mirrors are in sync, and holds none: a medium of 8 MiB is
+    /// The unit only votes about which mirrors are in sync, and gets none: a medium of 8 MiB is
     /// enough
     #[arg(long)]
     witness: bool,
@@ -92,13 +92,26 @@ impl Add {
         unit.zone.clone_from(&self.zone);
         let session = invocation.session()?;
         let id = session.add_unit(&unit).map_err(|error| self.with_advice(error))?;
-        let added = session.status()?.units.into_iter().find(|unit| unit.id == id);
+        let status = session.status()?;
+        let added = status.units.into_iter().find(|unit| unit.id == id);
         let added = added.ok_or_else(|| {
             let message = format!("the unit at {} was added, and removed again since", self.address);
             Failure::new(Exit::Failure, message)
         })?;
+        let has_data = |region: &&RegionView| {
+            let is_only_copy = region
+                .single_copy
+                .as_ref()
+                .is_some_and(|it| it.host == added.host);
+            is_only_copy || region.members.iter().any(|it| it.unit == id && !it.witness)
+        };
+        let kept = status.regions.iter().filter(has_data).count();
         invocation.output.result(&added, || {
             let purpose = match added.witness {
+                true if kept > 0 => format!(
+                    "it gets no new mirror, but keeps the data of {}, as `outlive status` shows",
+                    count(kept as u64, "region")
+                ),
                 true => "it only votes".to_owned(),
                 false => format!("{} are free for regions", size(added.free_bytes)),
             };

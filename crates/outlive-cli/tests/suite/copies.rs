@@ -12,36 +12,30 @@ use serde_json::Value;
 use crate::run::can_run_programs;
 use crate::support::Process;
 use crate::support::site::{Site, eventually};
+use crate::three_mirrors::rule;
 
 const USAGE: i32 = 2;
 const UNREACHABLE: i32 = 10;
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// The copies that a region should have, and those that a commit needs.
-fn rule(site: &Site, region: &str) -> (u64, u64) {
-    let region = site.world.json(&["region", "show", region]).remove(0);
-    let number = |field: &str| region[field].as_u64().unwrap_or(1);
-    (number("copies"), number("min_copies"))
-}
 
 fn await_ok(site: &Site) {
     eventually(|| site.status().starts_with("ok "));
 }
 
 #[test]
-fn a_pair_is_mirrored_by_default_and_a_member_that_asks_for_more_is_told() {
+fn a_pair_is_mirrored_by_default_and_a_member_that_asks_for_other_copies_is_told() {
     let site = Site::new(3);
     let (_units, _manager) = site.start();
     let first = Process::start(site.world.member("8MiB"));
     first.await_role("primary");
-    assert_eq!(rule(&site, "cache"), (2, 1));
+    assert_eq!(rule(&site.world, "cache"), (3, 2));
     let (mut second, log) = (site.world.member("8MiB"), site.world.path("second.log"));
-    second.args(["--copies", "3"]);
+    second.args(["--copies", "2"]);
     let second = Process::start_logging(second, &log);
     second.await_role("backup");
     let said = fs::read_to_string(log).unwrap();
     assert!(
-        said.contains("`outlive region mirror cache --copies 3`"),
+        said.contains("`outlive region mirror cache --copies 2`"),
         "{said}"
     );
     await_ok(&site);
@@ -64,9 +58,12 @@ fn the_directory_of_a_program_gets_the_copies_that_are_asked_for() {
     };
     // Enough for a snapshot, so that the file lies in the region's raw part.
     let write = r#"for _ in 1 2 3; do seq 300000 > "$1/f" && sync "$1/f"; done"#;
-    run("two", "a", &[], write);
-    run("three", "b", &["--copies", "3"], write);
-    assert_eq!([rule(&site, "two"), rule(&site, "three")], [(2, 1), (3, 2)]);
+    run("two", "a", &["--copies", "2"], write);
+    run("three", "b", &[], write);
+    assert_eq!(
+        [rule(&site.world, "two"), rule(&site.world, "three")],
+        [(2, 1), (3, 2)]
+    );
     site.await_whole("two");
     units.remove(site.host_of("two", false)).kill();
     for (name, dir) in [("two", "c"), ("three", "d")] {
@@ -80,9 +77,9 @@ fn a_region_keeps_its_copies_and_its_sets_when_it_is_resized_renamed_and_copied(
     let (mut units, _manager) = site.start();
     let world = &site.world;
     let cases = [
-        ("two", &[][..], (2, 1)),
+        ("two", &["--copies", "2"][..], (2, 1)),
         ("one", &["--copies", "1"], (1, 1)),
-        ("three", &["--copies", "3", "--min-copies", "1"], (3, 1)),
+        ("three", &["--min-copies", "1"], (3, 1)),
     ];
     for (name, copies, expected) in cases {
         world.ok(&[&["region", "create", "new", "--size", "1MiB"], copies].concat());
@@ -90,10 +87,10 @@ fn a_region_keeps_its_copies_and_its_sets_when_it_is_resized_renamed_and_copied(
         world.ok(&["region", "resize", "new", "--size", "2MiB"]);
         world.ok(&["region", "resize", "new", "--slots", "3"]);
         world.ok(&["region", "rename", "new", name]);
-        assert_eq!(rule(&site, name), expected);
+        assert_eq!(rule(&site.world, name), expected);
     }
     world.ok(&["copy", "one", "spare"]);
-    assert_eq!(rule(&site, "spare"), (2, 1));
+    assert_eq!(rule(&site.world, "spare"), (3, 2));
     await_ok(&site);
     units.remove(site.host_of("two", false)).kill();
     for name in ["two", "three", "spare"] {
@@ -102,7 +99,7 @@ fn a_region_keeps_its_copies_and_its_sets_when_it_is_resized_renamed_and_copied(
 }
 
 #[test]
-fn a_group_is_mirrored_by_default_and_spreads_over_the_hosts() {
+fn a_group_is_mirrored_by_default() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();
     let session = Session::connect(&Context::load(&site.world.path("context.json")).unwrap()).unwrap();
@@ -110,9 +107,8 @@ fn a_group_is_mirrored_by_default_and_spreads_over_the_hosts() {
     let mut coordinator = group.coordinator().unwrap();
     let save = |rank| group.member(rank).save([Bytes::from_static(b"shard")]).unwrap();
     coordinator.commit([0, 1].map(save).into(), b"step 1").unwrap();
-    let mut witnesses = ["model", "model.0", "model.1"].map(|region| site.host_of(region, true));
-    witnesses.sort_unstable();
-    assert_eq!(witnesses, [0, 1, 2]);
+    let rules = ["model", "model.0", "model.1"].map(|region| rule(&site.world, region));
+    assert_eq!(rules, [(3, 2); 3]);
     for region in ["model", "model.1"] {
         let take_over = ["append", region, "--take-over"];
         site.world
@@ -145,10 +141,11 @@ fn status_names_a_single_copy_and_is_ok_only_if_that_is_intended() {
         "{status}"
     );
     world.ok(&["unit", "add", &site.address(2)]);
-    eventually(|| world.json(&["region", "show", "old"])[0]["copies"] == 2);
+    eventually(|| world.json(&["region", "show", "old"])[0]["copies"] == 3);
     assert!(site.status().starts_with("ONE COPY "), "the second copy is empty");
     world.ok_with_input(&["save", "old"], b"fills it");
     await_ok(&site);
+    eventually(|| rule(world, "old") == (3, 2));
     let status = site.status();
     let noted = |name| {
         status
@@ -164,7 +161,7 @@ fn a_region_in_use_goes_from_two_copies_to_three_and_back() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();
     let world = &site.world;
-    world.ok(&["region", "create", "orders", "--size", "2MiB"]);
+    world.ok(&["region", "create", "orders", "--size", "2MiB", "--copies=2"]);
     let witness = site.host_of("orders", true);
     let (mut writer, mut lines) = site.writer();
     let mut append = |line: &str| {
@@ -175,13 +172,13 @@ fn a_region_in_use_goes_from_two_copies_to_three_and_back() {
     world.ok(&["region", "mirror", "orders", "--copies", "3"]);
     assert!(!site.status().starts_with("ok "));
     await_ok(&site);
-    assert_eq!(rule(&site, "orders"), (3, 2));
+    assert_eq!(rule(&site.world, "orders"), (3, 2));
     assert_eq!(site.hosts_of("orders", false)[2], witness);
     assert_ne!(append("two"), Value::Null);
     world.ok(&["region", "mirror", "orders", "--copies", "2"]);
     eventually(|| site.hosts_of("orders", true) == [witness]);
     await_ok(&site);
-    assert_eq!(rule(&site, "orders"), (2, 1));
+    assert_eq!(rule(&site.world, "orders"), (2, 1));
     units.remove(site.host_of("orders", false)).kill();
     append("three");
     drop(lines);
@@ -206,7 +203,7 @@ fn one_of_three_copies_moves_to_a_fourth_host() {
     world.ok(&[&three[..], &["--min-copies", "1"]].concat());
     await_ok(&site);
     world.ok(&["region", "mirror", "orders", "--min-copies", "2"]);
-    assert_eq!(rule(&site, "orders"), (3, 2));
+    assert_eq!(rule(&site.world, "orders"), (3, 2));
     // The refusal leaves the folder for the new unit.
     world.run(&["unit", "add", &site.address(3), "--retry-for", "0s"]);
     let _new = site.unit(3);
@@ -232,8 +229,8 @@ fn commits_wait_for_the_minimum_of_copies_until_it_is_lowered_as_status_says() {
         "orders",
         "--size",
         "2MiB",
-        "--min-copies",
-        "2",
+        "--copies=2",
+        "--min-copies=2",
     ]);
     let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
     let options = OpenOptions {
@@ -265,7 +262,15 @@ fn the_owner_goes_by_another_minimum_as_soon_as_the_command_has_returned() {
     let site = Site::new(3);
     let (mut units, manager) = site.start();
     let world = &site.world;
-    world.ok(&["region", "create", "orders", "--size", "2MiB", "--min-copies=2"]);
+    world.ok(&[
+        "region",
+        "create",
+        "orders",
+        "--size",
+        "2MiB",
+        "--copies=2",
+        "--min-copies=2",
+    ]);
     let mirror = site.host_of("orders", false);
     let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
     let primary = session.primary("orders", &OpenOptions::default()).unwrap();
@@ -283,8 +288,16 @@ fn three_copies_go_on_without_one_and_two_that_are_both_needed_wait_for_it() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();
     let world = &site.world;
-    for (name, copies) in [("orders", "--min-copies=2"), ("three", "--copies=3")] {
-        world.ok(&["region", "create", name, "--size", "2MiB", copies]);
+    for (name, copies) in [("orders", "--copies=2"), ("three", "--copies=3")] {
+        world.ok(&[
+            "region",
+            "create",
+            name,
+            "--size",
+            "2MiB",
+            copies,
+            "--min-copies=2",
+        ]);
     }
     let (mut writer, mut lines) = site.writer();
     writeln!(lines, "one").unwrap();

@@ -35,7 +35,8 @@ fn status(world: &World) -> String {
 
 #[test]
 fn a_mirrored_pair_takes_ten_times_its_first_limit_and_its_backup_and_a_copy_have_it_all() {
-    let site = Site::new(3);
+    let mut site = Site::new(3);
+    site.size = "128MiB";
     let (mut units, _manager) = site.start();
     let (first, mut client) = member(&site.world, &[], "primary");
     let (second, mut other) = member(&site.world, &[], "backup");
@@ -74,7 +75,7 @@ fn a_pair_grows_without_a_host_whose_mirror_later_has_every_key() {
     hosts[2].set_size("8MiB");
     let [lost, other, _witness] = joined_hosts::site(&hosts);
     let [small, _, Host { world, .. }] = &mut hosts;
-    let patient = ["--retry-for", "50s"];
+    let patient = ["--retry-for", "50s", "--copies", "2"];
     let (first, mut client) = member(world, &patient, "primary");
     let (second, mut successor) = member(world, &patient, "backup");
     await_safe(world);

@@ -75,7 +75,7 @@ fn a_region_is_created_while_a_unit_is_down_that_must_grow_for_it() {
     if unit(world)["growable_bytes"].as_u64().unwrap() < 1 << 30 {
         return println!("SKIPPED: the temporary folder's disk is nearly full");
     }
-    // A unit grows only by what is missing, so this leaves two of them without free space.
+    // A unit grows only by what is missing, so this leaves them without free space.
     world.ok(&CREATE);
     let lost = site.host_of("large", false);
     units.remove(lost).kill();
@@ -83,7 +83,7 @@ fn a_region_is_created_while_a_unit_is_down_that_must_grow_for_it() {
 
     world.ok(&["region", "create", "orders", "--size", "8MiB"]);
     world.ok_with_input(&["save", "orders"], b"state");
-    assert_eq!(site.host_of("orders", true), lost);
+    assert_eq!(site.hosts_of("orders", false)[2], lost);
     let _returned = site.unit(lost);
     world.ok(&["status", "--check", "--wait", "50s"]);
     units.remove(0).kill();

@@ -282,7 +282,13 @@ fn a_dead_host_is_given_up_only_if_told_to_and_returns_only_with_a_token() {
 fn the_removal_of_a_dead_host_with_the_last_commits_names_the_way_out() {
     let hosts = [1, 2, 3].map(Host::new);
     let mut running = site(&hosts).map(Some);
-    store(&hosts[0].world);
+    ask(
+        &hosts[0].world,
+        &["region", "create", "orders", "--size=1MiB", "--copies=2"],
+    );
+    hosts[0]
+        .world
+        .ok_with_input(&["--retry-for", "50s", "save", "orders"], b"paid");
     let shown = hosts[0].world.json(&["region", "show", "orders"]).remove(0);
     let members = shown["members"].as_array().unwrap();
     let holds = |at: &usize| {
@@ -369,7 +375,7 @@ fn the_last_mirror_is_kept_when_both_other_hosts_get_new_media() {
     let primary = Process::start(world.member("8MiB"));
     primary.member_address();
     primary.await_role("primary");
-    eventually(|| ask(world, &["status"]).matches(" in sync").count() == 2);
+    eventually(|| ask(world, &["status"]).matches(" in sync").count() == 3);
     [second, third].into_iter().for_each(Process::kill);
     let _new = [&hosts[1], &hosts[2]].map(|host| {
         fs::remove_file(host.world.medium()).unwrap();

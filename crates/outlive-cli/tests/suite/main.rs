@@ -85,6 +85,7 @@ mod status;
 mod store;
 mod takeover;
 mod three_hosts;
+mod three_mirrors;
 mod trust;
 mod two_processes;
 mod typed_by_people;

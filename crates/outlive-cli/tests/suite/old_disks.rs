@@ -26,7 +26,9 @@ impl Hosts {
     fn start() -> Self {
         let site = Site::new(3);
         let (units, _manager) = site.start();
-        site.world.create_small("orders");
+        let sizes = ["--size=1MiB", "--slots=2", "--max-snapshot=64KiB"];
+        site.world
+            .ok(&[&["region", "create", "orders", "--copies=2"], &sizes[..]].concat());
         let [old, good] = site.hosts_of("orders", false).try_into().unwrap();
         Self {
             units: units.into_iter().map(Some).collect(),

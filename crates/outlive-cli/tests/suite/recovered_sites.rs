@@ -281,16 +281,26 @@ fn the_medium_of_a_separate_unit_is_recovered_and_dated_by_its_last_commit() {
 
 #[test]
 fn a_running_primary_writes_back_what_the_recovered_medium_lacks() {
-    recover_under_a_primary(|world, client| {
-        ask(world, &["region", "mirror", "cache", "--min-copies", "1"]);
+    recover_under_a_primary("2", |_, client| {
         set(client, "alone");
         Some("alone")
     });
 }
 
 #[test]
+fn a_recovered_region_commits_on_one_host_when_its_minimum_is_lowered() {
+    for minimum in ["2", "3"] {
+        recover_under_a_primary(minimum, |world, client| {
+            ask(world, &["region", "mirror", "cache", "--min-copies", "1"]);
+            set(client, "alone");
+            Some("alone")
+        });
+    }
+}
+
+#[test]
 fn a_primary_below_its_minimum_of_copies_keeps_its_state_until_hosts_join() {
-    recover_under_a_primary(|world, _| {
+    recover_under_a_primary("3", |world, _| {
         assert!(ask(world, &["status"]).contains("NO COMMITS"));
         None
     });
@@ -301,12 +311,20 @@ fn set(client: &mut redis::Client, key: &str) {
 }
 
 /// `alone` runs before other hosts join, and returns the key that it has set.
-fn recover_under_a_primary(alone: fn(&World, &mut redis::Client) -> Option<&'static str>) {
+fn recover_under_a_primary(minimum: &str, alone: fn(&World, &mut redis::Client) -> Option<&'static str>) {
     let (hosts, [d, e]) = ([1, 2, 3].map(Host::new), [4, 5].map(Host::new));
     let ([first, second, third], c) = (site(&hosts), &hosts[2]);
     ask(
         &c.world,
-        &["region", "create", "cache", "--size", "8MiB", "--copies", "3"],
+        &[
+            "region",
+            "create",
+            "cache",
+            "--size",
+            "8MiB",
+            "--min-copies",
+            minimum,
+        ],
     );
     let start_member = |world: &World| {
         let process = Process::start(world.member("8MiB"));
@@ -316,8 +334,14 @@ fn recover_under_a_primary(alone: fn(&World, &mut redis::Client) -> Option<&'sta
     };
     let (primary, mut client) = start_member(&c.world);
     set(&mut client, "early");
-    third.kill();
+    // A commit that needs all mirrors cannot be missed.
+    let mut third = Some(third);
+    third
+        .take_if(|_| minimum == "2")
+        .into_iter()
+        .for_each(Process::kill);
     set(&mut client, "missed");
+    third.into_iter().for_each(Process::kill);
     [first, second].into_iter().for_each(Process::kill);
 
     // At another address, which the member finds in its context file.

@@ -448,7 +448,7 @@ fn with_the_active_manager_cut_off(from_its_successor: bool) {
 fn without_a_manager_the_loser_of_a_race_reads_a_mirrored_region_again_and_takes_it_over() {
     let site = Site::new(3);
     let (mut units, manager) = site.start();
-    site.world.ok(&CREATE);
+    site.world.ok(&[&CREATE[..], &["--copies=2"]].concat());
     let context = Context::load(&site.world.path("context.json")).unwrap();
     let session = Session::connect(&context).unwrap();
     let _old = session.primary("orders", &OpenOptions::default()).unwrap();

@@ -263,7 +263,7 @@ fn a_unit_is_added_takes_the_place_of_another_one_and_lets_it_go() {
     let (mut writer, mut lines) = site.writer();
     writeln!(lines, "one").unwrap();
     writer.json_line();
-    world.ok(&["region", "mirror", "orders"]);
+    world.ok(&["region", "mirror", "orders", "--copies=2"]);
     site.await_whole("orders");
     let leaving = site.host_of("orders", false);
     let address = site.address(leaving);
@@ -402,11 +402,11 @@ fn a_backup_that_does_not_reach_a_member_is_not_ready() {
     let (_units, _manager) = site.start();
     let first = Process::start(site.world.member("8MiB"));
     first.await_role("primary");
-    let witness = site.hosts[site.host_of("cache", true)].ip().to_string();
+    let third = site.hosts[site.hosts_of("cache", false)[2]].ip().to_string();
     let context = Context::load(&site.world.path("context.json")).unwrap();
     let transport = Arc::new(Detour {
         sockets: context.transport(),
-        avoided: Mutex::new(Some(format!("{witness}:"))),
+        avoided: Mutex::new(Some(format!("{third}:"))),
     });
     let session = Session::connect_over(transport.clone(), context.control(), SessionOptions::default());
     let session = session.unwrap();
@@ -437,7 +437,7 @@ fn a_backup_that_does_not_reach_a_member_is_not_ready() {
         session.report_member(&report).unwrap();
         site.status()
     };
-    let said = format!("its backup second does not reach the unit on {witness}\n");
+    let said = format!("its backup second does not reach the unit on {third}\n");
     eventually(|| status().contains(&said));
     *transport.avoided.lock().unwrap() = None;
     eventually(|| status().starts_with("ok "));
@@ -472,7 +472,8 @@ impl Transport for Detour {
 fn a_member_joins_after_a_takeover_although_the_disk_of_the_witness_hangs() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();
-    site.world.ok(&["region", "create", "cache", "--size", "8MiB"]);
+    site.world
+        .ok(&["region", "create", "cache", "--size", "8MiB", "--copies=2"]);
     let disk = site.slow_down(&mut units, site.host_of("cache", true));
     let first = Process::start(site.world.member("8MiB"));
     first.await_role("primary");
@@ -495,7 +496,7 @@ fn a_unit_whose_disk_hangs_counts_as_unreachable_until_the_disk_is_back() {
     let slow = format!("the disk on {} takes", site.hosts[0].ip());
     eventually(|| site.status().contains(&slow));
     site.world.ok(&["region", "create", "orders", "--size", "4MiB"]);
-    assert_eq!(site.hosts_of("orders", true), [0]);
+    assert_eq!(site.hosts_of("orders", false)[2], 0);
     let status = site.status();
     assert!(status.contains("its disk has not completed a write"), "{status}");
     let stored = site

@@ -77,7 +77,7 @@ fn a_mirror_changes_places_with_the_witness_although_the_command_and_the_manager
     let site = Site::new(3);
     let (mut units, manager) = site.start();
     let world = &site.world;
-    world.ok(&["region", "create", "orders", "--size", "2MiB"]);
+    world.ok(&["region", "create", "orders", "--size", "2MiB", "--copies=2"]);
     world.ok_with_input(&["save", "orders"], b"kept");
     let (mirrors, witness) = (site.hosts_of("orders", false), site.host_of("orders", true));
     let (from, to) = (site.address(mirrors[0]), site.address(witness));
@@ -115,7 +115,7 @@ fn a_shrink_waits_for_a_move_and_keeps_its_result() {
     let site = Site::new(3);
     let _running = site.start();
     let world = &site.world;
-    world.ok(&["region", "create", "orders", "--size", "4MiB"]);
+    world.ok(&["region", "create", "orders", "--size", "4MiB", "--copies=2"]);
     let (mirrors, witness) = (site.hosts_of("orders", false), site.host_of("orders", true));
     let (from, to) = (site.address(mirrors[0]), site.address(witness));
     let (mut writer, mut lines) = site.writer();

@@ -132,7 +132,7 @@ impl Site {
         members.map(|member| place(member).unwrap()).collect()
     }
 
-    /// Whether the region's owner has told the manager that both copies have everything.
+    /// Whether the region's owner has told the manager that all copies have everything.
     pub(crate) fn is_whole(&self, region: &str) -> bool {
         shows_whole(&self.world.run(&["region", "show", region]).text())
     }
@@ -157,7 +157,7 @@ impl Site {
 }
 
 fn shows_whole(region: &str) -> bool {
-    region.matches("in sync").count() == 2 && region.contains("2 copies")
+    region.contains(&format!("{} copies:", region.matches("in sync").count()))
 }
 
 /// Waits until something holds.

@@ -126,7 +126,7 @@ fn a_takeover_follows_a_one_off_job_and_a_disk_that_was_full() {
     let fill = "fallocate -l $(df --output=avail -B1 / | tail -1) /big
         for n in $(seq 12); do fallocate -l $((1 << 29 >> n)) /big$n || :; done; cat /dev/zero > /big0 || :";
     site.on('a', fill);
-    drop(site.try_on('c', "outlive switchover shop"));
+    eprintln!("{:?}", site.try_on('c', "outlive switchover shop"));
     serves(&site, 'b');
     site.on('a', "rm /big*; systemctl restart outlive-run@shop");
     assert_eq!(site.await_pair(), 'b');

@@ -109,11 +109,6 @@ pub(super) fn redeem(
     request: &[u8],
     retry_for: Duration,
 ) -> Result<RedeemResponse, ServerError> {
-    let now = SystemTime::now();
-    if token.expires() <= now {
-        let (expired, now) = (date(token.expires()), date(now));
-        return Err(SiteError::Expired { expired, now }.into());
-    }
     let (name, administrator) = token.invited.fields();
     let request = RedeemRequest {
         name: name.to_owned(),
@@ -121,8 +116,22 @@ pub(super) fn redeem(
         request: request.to_vec(),
     };
     let redeem = async |mut site: SiteClient<Channel>| site.redeem(request.clone()).await;
+    call_with(token, retry_for, redeem)
+}
+
+/// Calls the token's site with the token's certificate.
+pub(super) fn call_with<T>(
+    token: &Token,
+    retry_for: Duration,
+    request: impl AsyncFn(SiteClient<Channel>) -> Result<Response<T>, Status>,
+) -> Result<T, ServerError> {
+    let now = SystemTime::now();
+    if token.expires() <= now {
+        let (expired, now) = (date(token.expires()), date(now));
+        return Err(SiteError::Expired { expired, now }.into());
+    }
     let tls = token.client_tls();
-    let answer = control_runtime()?.block_on(call(&tls, &token.managers, retry_for, redeem));
+    let answer = control_runtime()?.block_on(call(&tls, &token.managers, retry_for, request));
     Ok(answer.map_err(|error| match error {
         SiteError::Untrusted(why) => SiteError::Untrusted(format!(
             "{why}. If the site's authority has a new key since the token was made, make a new token"

@@ -20,6 +20,8 @@ enum Part {
     InSync,
     /// Gets new sets, and does not have all earlier ones yet.
     Resyncing,
+    /// Gets every set, but too late for commits to wait for it.
+    Late,
     /// Lacks sets. No resync runs, because the region has no owner or the mirror must grow first.
     Behind,
     /// The manager reaches it, and the region's owner does not.
@@ -96,7 +98,7 @@ impl<'a> Mirrored<'a> {
             Part::Resyncing if member.witness => format!("{host} joins"),
             _ if member.witness => format!("{host} votes"),
             _ if member.damage.is_some() => format!("{host} damaged"),
-            Part::Resyncing => format!("{host} mending ({} %)", member.percent),
+            Part::Resyncing | Part::Late => format!("{host} mending ({} %)", member.percent),
             Part::Behind => format!("{host} behind"),
             // The manager has not learnt it yet.
             Part::InSync if member.state.is_none() => host.to_owned(),
@@ -109,6 +111,7 @@ impl<'a> Mirrored<'a> {
             _ if !member.reachable => Part::Unreachable,
             Some(CopyState::Away) if member.missing_bytes > 0 => Part::Behind,
             Some(CopyState::Away) if self.region.owner_alive => Part::CutOff,
+            Some(CopyState::Mending) if self.region.owner_alive && member.percent == 100 => Part::Late,
             Some(CopyState::Mending) if self.region.owner_alive || member.witness => Part::Resyncing,
             Some(CopyState::Away | CopyState::Mending) if !member.witness => Part::Behind,
             _ => Part::InSync,

@@ -143,10 +143,6 @@ impl Site<'_> {
         let began = Instant::now();
         survivor.start(&["--recover", "--yes"], self.interrupt)?;
         let recovery = began.elapsed();
-        self.teller.say(&format!(
-            "commits wait for a second copy, until: outlive region mirror {PAIR} --min-copies 1"
-        ));
-        self.session.mirror_with(PAIR, 3, 1)?;
         self.await_writes(load)?;
         Ok(recovery)
     }

@@ -71,7 +71,7 @@ async fn a_checkpoint_region_is_mirrored_by_default_where_there_are_three_hosts(
     let region = create(&site.client, by_default("r")).await.unwrap();
     assert_eq!(
         (region.members.len(), region.copies, region.min_copies),
-        (3, 2, 1)
+        (3, 3, 2)
     );
     let one = CreateRegionRequest {
         copies: 1,
@@ -112,7 +112,7 @@ async fn without_room_for_the_second_copy_a_default_creation_fails_and_says_how_
 async fn a_host_that_is_unreachable_becomes_the_witness_and_gets_its_part_when_it_is_back() {
     let mut site = Site::new().await;
     site.close(B).await;
-    let region = create(&site.client, by_default("r")).await.unwrap();
+    let region = site.create("r").await.unwrap();
     assert_eq!(site.places(&region), [A, C, B]);
     assert_eq!(region.members[2].role(), MemberRole::Witness);
     assert_eq!(granted(&site, &site.open("r", "p").await.unwrap()), [A, C]);
@@ -128,7 +128,7 @@ async fn regions_that_are_created_concurrently_spread_over_the_units() {
     let mut creations = tokio::task::JoinSet::new();
     for name in ["r", "s", "t"] {
         let client = site.client.clone();
-        creations.spawn(async move { create(&client, by_default(name)).await.unwrap() });
+        creations.spawn(async move { create(&client, mirrored(name)).await.unwrap() });
     }
     site.until("all have their units", async || {
         site.fuse.prepares.load(std::sync::atomic::Ordering::SeqCst) == 9

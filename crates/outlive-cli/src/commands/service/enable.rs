@@ -69,7 +69,8 @@ pub(super) fn run(line: &[String], invocation: &Invocation) -> Result<(), Failur
     let shown = json!({"enabled": unit, "steps": steps, "tokens": tokens});
     invocation.output.result(&shown, || {
         let mut text = format!("{unit} runs, and starts at each boot");
-        if instance.kind == Kind::Serve {
+        // A witness has no context file.
+        if instance.kind == Kind::Serve && Path::new(ADMINISTRATOR).exists() {
             text += &format!("\nother commands find it after `export OUTLIVE_CONTEXT={ADMINISTRATOR}`");
         }
         if !tokens.is_empty() {

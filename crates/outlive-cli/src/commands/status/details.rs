@@ -82,7 +82,7 @@ fn rdma_region(region: &RdmaRegionView) -> String {
 fn unit(unit: &UnitView) -> String {
     let host = (!unit.host.is_empty()).then(|| {
         let notes = [
-            (unit.witness, ", only votes"),
+            (unit.witness, ", gets no mirrors"),
             (unit.draining, ", is being drained"),
             (!unit.away.is_empty(), ", unreachable"),
         ];

@@ -92,7 +92,7 @@ impl Enrolment {
     pub(super) fn redeem(&mut self, config: &HostConfig, may_replace: bool) -> Result<(), ServerError> {
         let Some(token) = self.token.take() else {
             if self.record.stage == Stage::Joining && self.is_renamed && !may_replace {
-                self.check_vacant()?;
+                check_vacant(&self.record.list(), &self.addresses)?;
             }
             return Ok(());
         };
@@ -101,7 +101,7 @@ impl Enrolment {
         let key = Zeroizing::new(answer.authority_key);
         self.record.set_list(answer.hosts.unwrap_or_default());
         if !may_replace {
-            self.check_vacant()?;
+            check_vacant(&self.record.list(), &self.addresses)?;
         }
         // First, so that a start without the token does not serve alone with the site's authority.
         self.record.save(&trust)?;
@@ -123,13 +123,22 @@ impl Enrolment {
             Ordering::Greater => Err(SiteError::RecoveredApart(stored.epoch())),
         }
     }
+}
 
-    /// The manager takes an empty medium at a listed address for a replacement, and gives the old
-    /// one up. So this comes before the unit listens: the old disk may just not be mounted.
-    fn check_vacant(&self) -> Result<(), SiteError> {
-        let mut listed = self.record.list().units().into_iter();
-        let own = listed.find(|unit| self.addresses.is_own_unit(unit));
-        own.map_or(Ok(()), |unit| Err(SiteError::Occupied(unit)))
+/// The manager takes an empty medium at a listed address for a replacement, and gives the old one
+/// up. So this comes before the unit listens: the old disk may just not be mounted.
+pub(super) fn check_vacant(list: &HostList, addresses: &Addresses) -> Result<(), SiteError> {
+    let own = list.units().into_iter().find(|unit| addresses.is_own_unit(unit));
+    own.map_or(Ok(()), |unit| Err(SiteError::Occupied(unit)))
+}
+
+/// Refuses a client's token.
+pub(super) fn for_host(token: Token) -> Result<Token, SiteError> {
+    match token.invited {
+        Invited::Host => Ok(token),
+        Invited::Client { .. } => Err(SiteError::Token(
+            "this token admits a client, and no host".to_owned(),
+        )),
     }
 }
 
@@ -170,11 +179,8 @@ fn needed_token(
             };
         }
     };
-    match token.transpose()? {
+    match token.transpose()?.map(for_host).transpose()? {
         None => lack.map_or(Ok(None), Err),
-        Some(token) if token.invited != Invited::Host => Err(SiteError::Token(
-            "this token admits a client, and no host".to_owned(),
-        )),
         Some(token) if is_foreign(&token) => Err(other_site()),
         token => Ok(token),
     }
@@ -194,7 +200,7 @@ fn peers(config: &HostConfig, token: Option<&Token>) -> Result<Vec<Vec<String>>,
 }
 
 /// Durable before it is used.
-fn nonce(trust: &Folder) -> Result<Vec<u8>, ServerError> {
+pub(super) fn nonce(trust: &Folder) -> Result<Vec<u8>, ServerError> {
     let path = trust.path().join(NONCE);
     match std::fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {

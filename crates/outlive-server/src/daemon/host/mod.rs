@@ -21,6 +21,7 @@ mod membership;
 mod moving;
 mod record;
 pub mod recovery;
+mod witness;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -38,12 +39,12 @@ pub use self::addresses::{Given, control_address};
 use self::enrolment::Enrolment;
 use self::manager::HostManager;
 use self::membership::Membership;
-use self::record::Stage;
+use self::record::{Record, Stage};
 use self::recovery::StoredCatalog;
 use super::control::ControlFiles;
 pub use super::host_folder::is_host;
 use super::served::ServedMedium;
-use super::unit::{AdminConfig, Running};
+use super::unit::{AdminConfig, Ready, Running};
 use super::unit_trust::UnitTrust;
 use super::{AuditLog, Contacts, ControlConfig, UnitConfig, process, serve};
 use crate::election::JoinedHost;
@@ -67,6 +68,8 @@ pub struct HostConfig {
     pub peers: Vec<String>,
     /// Whether a site that begins here may hold regions before a second host has joined.
     pub new_site: bool,
+    /// Whether it joins as a host that only votes. It remembers that.
+    pub witness: bool,
     /// For how long to try again while the site cannot be reached.
     pub retry_for: Duration,
 }
@@ -81,6 +84,7 @@ impl HostConfig {
             token: None,
             peers: Vec::new(),
             new_site: false,
+            witness: false,
             retry_for: retry_for.max(JOIN_FOR),
         }
     }
@@ -93,6 +97,8 @@ pub enum Event<'a> {
     Warning(&'a str),
     /// It is ready, or its manager has a new role.
     Serving(&'a Serving<'a>),
+    /// It is ready as a witness.
+    Voting(&'a Ready),
     /// The site has removed it, and it has ended.
     Removed,
 }
@@ -141,6 +147,10 @@ pub fn run<E: From<ServerError>>(
     report: impl Fn(Event<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     process::prepare();
+    let before = Record::load(&config.trust)?;
+    if config.witness || before.as_ref().is_some_and(|it| it.witness) {
+        return witness::run(config, before, (unit, &control), report);
+    }
     let mut enrolment = Enrolment::plan(config)?;
     if let Some(warning) = &enrolment.warning {
         report(Event::Warning(warning))?;

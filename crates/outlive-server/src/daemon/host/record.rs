@@ -32,6 +32,9 @@ pub(super) enum Stage {
 pub(super) struct Record {
     version: u32,
     pub(super) stage: Stage,
+    /// It only votes, and has neither a manager nor the authority's key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) witness: bool,
     pub(super) given: Given,
     /// Where it listens by default. A restart then needs no name server.
     pub(super) ip: IpAddr,
@@ -60,6 +63,7 @@ impl Record {
         Self {
             version: VERSION,
             stage,
+            witness: false,
             given,
             ip,
             id: Vec::new(),

@@ -13,6 +13,7 @@ use crate::text::{count, size};
 
 const CHECK_NETWORK: &str =
     "If it stays, check the network between them, the disk there, and that its medium is persistent";
+const CHECK_SPEED: &str = "It returns when it keeps up. If it stays, check its disk, and the network to it";
 const END_DRAIN: &str = "End the drain with `unit add`, or add a host. Then add a mirror";
 
 /// What a region lacks. Regions that lack the same share one problem.
@@ -123,10 +124,16 @@ fn shared_host(region: &RegionView) -> Option<Need> {
     Some(Need::new(Kind::OneHost, text, Some(advice)))
 }
 
-/// The regions and pairs that stop with one host because the site was set up so. They are no
-/// problem, but an operator who reboots a host must know.
+/// The regions and pairs that depend on one host or disk because the site was set up so. They are
+/// no problem, but an operator who reboots a host must know.
 pub(in crate::health) fn notes(status: &StatusView) -> Vec<String> {
+    let holding = status.units.iter().filter(|unit| !unit.draining && !unit.witness);
+    let could_have_three = BTreeSet::from_iter(holding.map(|unit| &unit.host)).len() >= 3;
     let notes = status.regions.iter().filter_map(|region| {
+        let is_misplaced = |member: &&RegionMember| {
+            !member.witness && status.units.iter().any(|unit| unit.witness && unit.id == member.unit)
+        };
+        let misplaced = region.members.iter().find(is_misplaced);
         let note = match &region.single_copy {
             Some(copy) if copy.is_intended => {
                 format!(
@@ -139,6 +146,14 @@ pub(in crate::health) fn notes(status: &StatusView) -> Vec<String> {
             }
             None if region.copies > 1 && region.min_copies == region.copies => {
                 "a commit needs every copy, as intended, so it waits while one is unreachable".to_owned()
+            }
+            None if let Some(member) = misplaced => format!(
+                "a mirror is on {}, which is only to vote: `outlive region {}` takes it away",
+                host(&member.host),
+                if region.copies == 3 && !could_have_three { "mirror NAME --copies 2" } else { "move NAME --from HOST" }
+            ),
+            None if could_have_three && region.copies > 1 && region.min_copies < 2 => {
+                "a commit is on one disk while a mirror is missing: `outlive region mirror --all` keeps it on two of three".to_owned()
             }
             _ => return None,
         };
@@ -417,6 +432,11 @@ impl Mirrored<'_> {
                 Some("Wait: the manager or the next owner resyncs it"),
             ),
             (Part::Resyncing, "is being resynced", Some(self.wait())),
+            (
+                Part::Late,
+                "is slower than the others, which go on without it",
+                Some(CHECK_SPEED),
+            ),
         ];
         let found = cases.into_iter().find_map(|(part, what, advice)| {
             let hosts = self.hosts(|member| !member.witness && self.part(member) == part);

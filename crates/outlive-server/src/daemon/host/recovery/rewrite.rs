@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use outlive_identity::{INVITATION, Party};
-use outlive_layout::catalog::{Catalog, Directory, IdentityEntry, Record, RegionEntry, UnitEntry};
+use outlive_layout::catalog::{Catalog, CopyRule, Directory, IdentityEntry, Record, RegionEntry, UnitEntry};
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_layout::view::VIEW_OFFSETS;
 use outlive_layout::{RegionKind, UnitId};
@@ -28,9 +28,17 @@ pub(super) fn regions(catalog: &Catalog, found: &[Found]) -> Vec<Record> {
         let region = entry.region;
         records.push(Record::Deleted { region });
         if found.condition != Condition::Absent {
-            let rule = catalog.copy_rule(region);
+            let (mut rule, mut purpose) = (
+                catalog.copy_rule(region),
+                catalog.purposes().get(&region).cloned(),
+            );
+            // The default lets a site of one host commit, and the manager raises it again.
+            if rule == CopyRule::THREE {
+                rule = CopyRule::FILLING_THREE;
+                let purpose = purpose.get_or_insert_default();
+                (purpose.revision, purpose.awaits_mirrors) = (purpose.revision + 1, true);
+            }
             records.extend([entry.creation(), Record::CopiesSet { region, rule }]);
-            let purpose = catalog.purposes().get(&region).cloned();
             records.extend(purpose.map(|purpose| Record::PurposeSet { region, purpose }));
             records.extend(ownership(entry, found.unrecorded_generation));
         }
