@@ -32,6 +32,8 @@ pub(crate) struct Databases {
     pub channels: Channels,
     pub credit: Credit,
     pub stats: Arc<Stats>,
+    /// See [`Turn::ahead_ms`]. It is 0 in a backup.
+    pub ahead_ms: i64,
     /// Whether the current entry has run a write.
     pub has_written: bool,
     /// The memory that its writes have asked for.
@@ -98,7 +100,7 @@ impl Databases {
         self.stats.set_used(bytes);
         self.stats.proxy_sessions.set(self.sessions.len() as u64);
         let deadline_ms = self.stores.iter().filter_map(Store::first_deadline_ms).min();
-        self.stats.set_times(self.stores[0].now_ms(), deadline_ms);
+        self.stats.set_first_deadline(deadline_ms);
     }
 
     fn heap_bytes(&self) -> usize {
@@ -180,7 +182,7 @@ impl Databases {
     pub(crate) fn read(&self, call: Call<'_>, now_ms: u64) -> Outcome {
         let (name, args) = (call.command.name, call.args());
         let mut view = self.stores[call.database].view_at(now_ms).seeded(call.seed);
-        view.room = call.room;
+        (view.room, view.ahead_ms) = (call.room, self.ahead_ms);
         match call.command.handler {
             Handler::Read(read) => self
                 .stats

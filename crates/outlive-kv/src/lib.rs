@@ -135,6 +135,7 @@ mod stats;
 mod step;
 mod store;
 mod stream;
+mod time_of_day;
 mod transaction;
 // Only the `outlive` command uses this, so its names may change in any release.
 #[doc(hidden)]

@@ -20,6 +20,7 @@ use crate::sessions::{Change, SUPERSEDED, SessionId, Tag, WORTH_RELEASING_BYTES,
 use crate::snapshot::{self, Snapshot};
 use crate::stats::Stats;
 use crate::step::{CONSUMERS_ROOM_BYTES, FULL, Local, Step};
+use crate::time_of_day;
 use crate::transaction::{ABORTED, Encoded, Transaction};
 use crate::watches::Watches;
 
@@ -96,7 +97,7 @@ impl Kv {
                 false => Led::new(outcome.unwrap_or_else(Reply::from).into_vec(), Journalled::Read),
             });
         }
-        let is_step = self.local.needs_step(&call);
+        let is_step = self.local.needs_step(&call) || turn.ahead_ms != 0 && time_of_day::is_in(&call);
         if is_step && turn.may_wait && turn.room_bytes < MAX_EFFECT_BYTES {
             return None;
         }
@@ -277,6 +278,7 @@ impl Service for Kv {
         if std::mem::take(&mut self.has_followed) {
             memory::forget_allowance();
         }
+        self.databases.ahead_ms = turn.ahead_ms;
         let mut led = memory::checked(|| self.carry_out(request, turn))?;
         if matches!(led.journalled, Journalled::Read | Journalled::Nothing) && !led.rolls_back {
             let unix_ms = self.databases.observed_ms();
@@ -291,6 +293,7 @@ impl Service for Kv {
     }
 
     fn step_down(&mut self) {
+        self.databases.ahead_ms = 0;
         self.local.waiters.dismiss();
         self.local.channels.dismiss();
         self.local.holders.dismiss();
@@ -384,6 +387,8 @@ mod memory_tests;
 mod read_tests;
 #[cfg(test)]
 mod session_tests;
+#[cfg(test)]
+mod time_tests;
 
 #[cfg(test)]
 mod tests {

@@ -28,8 +28,6 @@ pub(crate) struct Stats {
     pub used_bytes: Counter,
     pub peak_bytes: Counter,
     pub proxy_sessions: Counter,
-    /// The time of the last journal entry.
-    pub store_ms: Counter,
     /// The earliest deadline of a key that takes memory, or 0 if there is none.
     deadline_ms: Counter,
     errors: Mutex<BTreeMap<String, u64>>,
@@ -120,8 +118,7 @@ impl Stats {
         }
     }
 
-    pub(crate) fn set_times(&self, store_ms: u64, deadline_ms: Option<u64>) {
-        self.store_ms.set(store_ms);
+    pub(crate) fn set_first_deadline(&self, deadline_ms: Option<u64>) {
         self.deadline_ms.set(deadline_ms.map_or(0, |ms| ms.max(1)));
     }
 

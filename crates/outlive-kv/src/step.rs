@@ -21,6 +21,7 @@ use crate::reply::{LONG_BYTES, Reply};
 use crate::script::Scripts;
 use crate::sessions::{Holders, Tag, pack};
 use crate::store::View;
+use crate::time_of_day;
 use crate::transaction::{Encoded, End, Transaction};
 use crate::waiters::Waiters;
 use crate::watches::Name;
@@ -306,11 +307,16 @@ impl<'a> Step<'a> {
             return self.databases.on_empty(call, self.now_ms());
         }
         // Job queues delete several keys for each job, of which usually one exists.
-        let held: Vec<&[u8]>;
+        let mut held: Vec<&[u8]>;
+        let moment = time_of_day::in_pairs_time(&call, self.turn.ahead_ms);
         let call = if matches!(manner, Manner::Deletes) {
             let store = &self.databases.stores[call.database];
             let keys = call.keys().filter(|key| store.holds(key));
             held = std::iter::once(call.words[0]).chain(keys).collect();
+            Call { words: &held, ..call }
+        } else if let Some((place, moment)) = &moment {
+            held = call.words.to_vec();
+            held[*place] = moment.as_bytes();
             Call { words: &held, ..call }
         } else {
             call

@@ -16,6 +16,10 @@ pub(crate) type Action = Box<dyn FnOnce() + Send>;
 pub struct Turn {
     /// The time of the request. Backups see the same for its journal entry.
     pub at: Moment,
+    /// How far that time is ahead of the host's time of day, or 0 if they differ by less than a
+    /// second. Backups do not learn it.
+    #[doc(hidden)]
+    pub ahead_ms: i64,
     /// The request has a number, so backups must get its reply from its journal entry.
     pub is_numbered: bool,
     /// The pair is full, and has admitted the request by its [weight](crate::Service::weigh).
@@ -40,6 +44,7 @@ impl Turn {
     pub fn new(at: Moment) -> Self {
         Self {
             at,
+            ahead_ms: 0,
             is_numbered: false,
             is_full: false,
             room_bytes: usize::MAX,

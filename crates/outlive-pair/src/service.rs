@@ -406,8 +406,8 @@ pub enum Weight {
 /// The pair's journalled time. Every member that applies a request sees the same time for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment {
-    /// Milliseconds since 1970-01-01 UTC, by the clock of the primary that accepted the request. If
-    /// that clock is behind, this is the latest earlier time.
+    /// Milliseconds since 1970-01-01 UTC. While a member runs, this time never jumps: it approaches
+    /// the time of day of the primary's host by at most 1 % of the time that passes.
     pub unix_ms: u64,
 }
 

@@ -38,10 +38,10 @@ pub(super) const COMMANDS: &[Command] = &[
         Ok(remaining(view, args[0], |ms| ms))
     }),
     read("expiretime", 2, ONE_KEY, |view, args| {
-        Ok(deadline(view, args[0], |ms| ms / 1000))
+        Ok(deadline(view, args[0], |ms| view.time_of_day_ms(ms) / 1000))
     }),
     read("pexpiretime", 2, ONE_KEY, |view, args| {
-        Ok(deadline(view, args[0], |ms| ms))
+        Ok(deadline(view, args[0], |ms| view.time_of_day_ms(ms)))
     }),
     read("keys", 2, NO_KEYS, keys),
     read("scan", -2, NO_KEYS, scan::scan),

@@ -30,7 +30,8 @@ pub(super) const COMMANDS: &[Command] = &[
     }),
     Command::new("swapdb", 3, NO_KEYS, Handler::ShrinkAll(swapdb)),
     read("time", 1, NO_KEYS, |view, _| {
-        let (seconds, ms) = (view.now_ms() / 1000, view.now_ms() % 1000);
+        let now_ms = view.time_of_day_ms(view.now_ms());
+        let (seconds, ms) = (now_ms / 1000, now_ms % 1000);
         Ok(Reply::bulks([seconds.to_string(), (ms * 1000).to_string()]))
     }),
     read("wait", 3, NO_KEYS, |_, args| wait(args)).not_for_scripts(),

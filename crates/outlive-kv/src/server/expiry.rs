@@ -4,7 +4,7 @@
 //! journal entries without any other effect.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use outlive_pair::{Member, Request, Role};
 
@@ -17,22 +17,13 @@ const SWEEP_EVERY_MS: u64 = 1000;
 const MAX_ENTRIES: usize = 64;
 
 pub(super) async fn sweep(member: Member, stats: Arc<Stats>) {
-    // The pair's clock can be ahead of this host's, or behind it. Each entry shows by how much.
-    let ahead_now = || stats.store_ms.get().wrapping_sub(host_ms()).cast_signed();
-    let mut ahead_ms = 0;
     loop {
         tokio::time::sleep(Duration::from_millis(SWEEP_EVERY_MS)).await;
-        ahead_ms = ahead_now().max(ahead_ms);
         let mut entries = 1;
         while member.role().role == Role::Primary
-            && stats.has_expired_by(
-                host_ms()
-                    .saturating_add_signed(ahead_ms)
-                    .saturating_sub(SWEEP_EVERY_MS),
-            )
+            && stats.has_expired_by(member.now_ms().saturating_sub(SWEEP_EVERY_MS))
             && journal(&member, entries).await.is_some()
         {
-            ahead_ms = ahead_now();
             entries = MAX_ENTRIES.min(4 * entries);
         }
     }
@@ -49,9 +40,4 @@ async fn journal(member: &Member, entries: usize) -> Option<()> {
         reply.await.ok().filter(Vec::is_empty)?;
     }
     Some(())
-}
-
-fn host_ms() -> u64 {
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

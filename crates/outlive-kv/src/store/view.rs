@@ -20,6 +20,8 @@ pub(crate) struct View<'a> {
     stats: Option<&'a Stats>,
     /// For the reply of the command that reads.
     pub room: Room,
+    /// How far the pair's time is ahead of the time of day.
+    pub ahead_ms: i64,
 }
 
 impl<'a> View<'a> {
@@ -30,6 +32,7 @@ impl<'a> View<'a> {
             seed: now_ms,
             stats: None,
             room: Room::ANY,
+            ahead_ms: 0,
         }
     }
 
@@ -37,6 +40,11 @@ impl<'a> View<'a> {
     pub(crate) fn now_ms(self) -> u64 {
         self.store.observed.raise(self.now_ms);
         self.now_ms
+    }
+
+    /// This moment of the pair's time as a [time of day](crate::time_of_day).
+    pub(crate) fn time_of_day_ms(self, at_ms: u64) -> u64 {
+        at_ms.saturating_sub_signed(self.ahead_ms)
     }
 
     /// The same view with another seed for random choices.

@@ -19,7 +19,7 @@ use crate::batch::Body;
 use crate::request::MAX_KEY_BYTES;
 use crate::{CallError, Member, PairConfig, Role, StartError};
 
-/// A primary compares its next timer with the clock this often, because the clock may jump.
+/// A primary looks at its next timer this often, because the pair's time may run 1 % fast.
 const LOOK_EVERY_MS: u64 = 1000;
 /// Most timers in one round, so that they share commits and leave most of the queue to clients.
 const BURST: usize = 256;

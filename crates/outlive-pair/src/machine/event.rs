@@ -8,7 +8,7 @@ use super::standing::Missing;
 /// The two clocks of a member's host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Clock {
-    /// Monotonic time from an arbitrary start, for timeouts.
+    /// Monotonic time from an arbitrary start, for durations. It runs on in a suspend.
     pub mono_ms: u64,
     /// Time since 1970, for the journal. It may jump.
     pub unix_ms: u64,

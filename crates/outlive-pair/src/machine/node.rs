@@ -35,6 +35,7 @@ mod refresh;
 mod roles;
 mod rollback;
 mod room;
+mod time;
 mod work;
 
 pub(crate) use reading::Reading;
@@ -519,28 +520,6 @@ impl<S: Service> Node<S> {
         self.role = Role::Suspecting;
         self.back_off(now);
         vec![]
-    }
-
-    /// Whether a backup should call [`saw_heartbeat`](Self::saw_heartbeat).
-    pub(crate) fn wants_heartbeat(&self) -> bool {
-        self.role == Role::Backup && self.pair_clock.wants_heartbeat()
-    }
-
-    /// The primary's last heartbeat was at `at_ms`, by its host's clock.
-    pub(crate) fn saw_heartbeat(&mut self, host: Clock, at_ms: u64) {
-        self.pair_clock.saw_heartbeat(host, at_ms);
-    }
-
-    /// The time that a request would get now.
-    pub(crate) fn time_ms(&self, host: Clock) -> u64 {
-        let mut clock = self.pair_clock;
-        clock.now(host, self.serves())
-    }
-
-    /// Moves the pair's time forward, for a test of a service.
-    pub(crate) fn skip_to(&mut self, host: Clock, at_ms: u64) {
-        self.pair_clock.now(host, self.serves());
-        self.pair_clock.go_on_from(at_ms);
     }
 
     /// Until when the limit on crash loops forbids a takeover, by this host's clock.

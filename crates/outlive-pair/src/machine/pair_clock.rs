@@ -11,9 +11,9 @@
 //! An idle pair journals nothing. Its backup goes by the earlier of its own clock and the one in
 //! the primary's heartbeats, also across jumps, so that nothing expires early.
 //!
-//! Two cases are left to NTP. A primary follows its host's clock when that jumps past the pair's
-//! time, as after a suspend. A member that reads a region without having followed its primary has
-//! only its host's clock.
+//! No member can tell a wrong jump of its host's clock from a correction, so the pair's time follows
+//! neither. One case is left to NTP: a member that reads a region without having followed its
+//! primary has only its host's clock.
 
 use super::event::Clock;
 
@@ -24,6 +24,9 @@ const SLEW: u64 = 100;
 /// jumped. Smaller differences come from rounding, and from NTP that slows a clock down or speeds
 /// it up.
 const JUMP_MS: i64 = 100;
+
+/// A smaller offset counts as none, so that times of day pass unchanged under ordinary clocks.
+const NEGLIGIBLE_MS: i64 = 1000;
 
 /// A heartbeat is recent if the region had another one at most this long ago.
 const RECENT_MS: u64 = 1000;
@@ -71,11 +74,9 @@ impl PairClock {
             if jumped_ms.abs() >= JUMP_MS {
                 let unmoved_ms = self.ahead_ms - jumped_ms;
                 self.heartbeat = Heartbeat::Unseen;
-                self.ahead_ms = match (serves, self.is_known) {
-                    // A slow clock that is corrected only catches up with the pair's time.
-                    (true, _) => unmoved_ms.max(self.ahead_ms.min(0)),
-                    (false, true) => unmoved_ms,
-                    (false, false) => unmoved_ms.min(0),
+                self.ahead_ms = match self.is_known {
+                    true => unmoved_ms,
+                    false => unmoved_ms.min(0),
                 };
             }
         }
@@ -132,6 +133,14 @@ impl PairClock {
             }
             _ => Heartbeat::Read(at_ms, host.mono_ms),
         };
+    }
+
+    /// See [`Turn::ahead_ms`](crate::Turn::ahead_ms).
+    pub(super) fn ahead_ms(&self) -> i64 {
+        match self.ahead_ms.saturating_abs() < NEGLIGIBLE_MS {
+            true => 0,
+            false => self.ahead_ms,
+        }
     }
 
     /// What the host's clock shows at this time of the pair.
@@ -279,17 +288,22 @@ mod tests {
     }
 
     #[test]
-    fn jumps_count_forward_and_on_the_primary_only() {
-        let (before, after) = (host(0), host(3_600_000));
-        for (serves, expected_ms) in [(true, 13_600_100), (false, 10_000_100)] {
+    fn no_jump_of_a_primarys_clock_moves_the_pairs_time() {
+        for jump_ms in [-3_600_000, 3_600_000] {
             let mut clock = PairClock::default();
-            clock.now(before(0), serves);
-            assert_eq!(clock.now(after(100), serves), expected_ms);
-            let back_ms = clock.now(before(200), serves);
-            assert!(
-                (expected_ms + 99..=expected_ms + 101).contains(&back_ms),
-                "{back_ms}"
-            );
+            clock.now(host(0)(0), true);
+            assert!(clock.now(host(jump_ms)(100), true).abs_diff(10_000_100) <= 1);
+            assert!(clock.ahead_ms().abs_diff(-jump_ms) <= 1);
+            assert!(clock.now(host(0)(200), true).abs_diff(10_000_200) <= 2);
+            assert_eq!(clock.ahead_ms(), 0);
         }
+    }
+
+    #[test]
+    fn the_backup_of_an_idle_pair_does_not_follow_a_jump_forward() {
+        let mut clock = PairClock::default();
+        clock.now(host(0)(0), false);
+        assert_eq!(clock.now(host(3_600_000)(100), false), 10_000_100);
+        assert_eq!(clock.now(host(0)(200), false), 10_000_200);
     }
 }

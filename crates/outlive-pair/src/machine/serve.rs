@@ -30,6 +30,8 @@ pub(super) struct Budget {
     pub(super) batch_bytes: usize,
     pub(super) is_full: bool,
     pub(super) format_level: u32,
+    /// See [`Turn::ahead_ms`].
+    pub(super) ahead_ms: i64,
     /// A snapshot is under way or can begin.
     pub(super) can_make_room: bool,
 }
@@ -98,6 +100,7 @@ pub(super) fn serve<S: Service>(
         let turn = Turn {
             is_full: budget.is_full,
             format_level: budget.format_level,
+            ahead_ms: budget.ahead_ms,
             room_bytes,
             most_room_bytes: budget.entry_bytes,
             caller: match call.ask {

@@ -527,6 +527,40 @@ fn a_successor_goes_on_with_the_pairs_time_whatever_its_own_clock_says() {
 }
 
 #[test]
+fn a_new_backup_of_an_idle_pair_keeps_its_time_although_all_clocks_have_jumped() {
+    let jumped = |mono_ms: u64| Clock {
+        mono_ms,
+        unix_ms: mono_ms + 86_400_000,
+    };
+    let (mut primary, mut next) = (primary(), node());
+    assert!(!primary.wants_to_journal_time(at(5000)));
+    assert!(primary.wants_to_journal_time(jumped(5000)));
+    let [Effect::Append { set, .. }] = &primary.handle(jumped(5000), Event::Tick)[..] else {
+        panic!("it journals no time");
+    };
+    assert!(!primary.wants_to_journal_time(jumped(5001)));
+    let took_over = Event::TookOver {
+        generation: 2,
+        unread: vec![],
+        ahead: false,
+        journal: EMPTY,
+    };
+    for event in [
+        Event::Start,
+        Event::Owned,
+        Event::Following,
+        Event::Fresh(vec![began(1, 0)]),
+        Event::Fresh(vec![]),
+        Event::Fresh(vec![Fed::Update(set.clone())]),
+        Event::Suspected(Cause::OwnerLost),
+        took_over,
+    ] {
+        next.handle(jumped(5000), event);
+    }
+    assert_eq!((next.role(), next.replica().at_ms()), (Role::Primary, 5050));
+}
+
+#[test]
 fn a_stall_of_the_backup_is_no_difference_of_clocks() {
     // It stalls after it has reported its empty read, or before.
     for reported_ms in [100, 10_100] {

@@ -28,7 +28,7 @@ use super::growth::Grower;
 use super::loading::LoadError;
 use super::region::{fed, is_fatal, journal};
 use super::set_aside::SetAside;
-use super::shared::{Input, Queued, Shared, host_ms, lock};
+use super::shared::{Input, Queued, Shared, lock};
 use super::standing::Standing;
 
 /// A backup has caught up once it applies all that is new within this time. A takeover then has
@@ -65,7 +65,8 @@ pub(super) struct Core<S> {
     pub(super) format_level: FormatLevel,
     /// Largest snapshot of the region, as this member last read it as a backup.
     backup_max_snapshot: u64,
-    started: Instant,
+    /// The log has said that the pair's time is far from the host's, or a test has moved it.
+    is_offset_known: bool,
     pub(super) tick_at: Option<Instant>,
     /// The takeover in progress: its certificate, and when it began.
     pub(super) taking_over: Option<(Certificate, Instant)>,
@@ -157,7 +158,7 @@ impl<S: Service> Core<S> {
             clients: None,
             link: Link::None,
             epoch: 0,
-            started: Instant::now(),
+            is_offset_known: false,
             tick_at: None,
             taking_over: None,
             standing: Standing::default(),
@@ -404,6 +405,7 @@ impl<S: Service> Core<S> {
             }
             Input::SkipTo(at_ms, _done) => {
                 self.node.skip_to(self.clock(), at_ms);
+                self.is_offset_known = true;
                 self.publish_service();
             }
             Input::Leave => self.feed(Event::LeaveAsked),
@@ -497,7 +499,8 @@ impl<S: Service> Core<S> {
             if self.node.wants_fingerprint(self.clock()) && self.fingerprint_at <= Instant::now() {
                 return Some(Event::FingerprintDue);
             }
-            if self.node.wants_refresh(self.clock()) {
+            let host = self.clock();
+            if self.node.wants_refresh(host) || self.node.wants_to_journal_time(host) {
                 return Some(Event::Tick);
             }
         }
@@ -582,10 +585,7 @@ impl<S: Service> Core<S> {
     }
 
     pub(super) fn clock(&self) -> Clock {
-        Clock {
-            mono_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
-            unix_ms: host_ms(),
-        }
+        super::clocks::read()
     }
 }
 

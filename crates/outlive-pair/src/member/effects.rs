@@ -18,8 +18,9 @@ use crate::machine::{Effect, Event, Journal, Place};
 use crate::output::Answer;
 use crate::{CallError, Service};
 
+use super::clocks::since_boot;
 use super::core::{Core, Link};
-use super::flights::{Flights, lease_clock};
+use super::flights::Flights;
 use super::region::{self, fed, journal};
 use super::shared::Input;
 
@@ -157,7 +158,7 @@ impl<S: Service> Core<S> {
             .counters
             .reads
             .fetch_add(answers.len() as u64, Ordering::Relaxed);
-        if !(self.node.replica().is_leased() && flights.lease.covers_reads(lease_clock())) {
+        if !(self.node.replica().is_leased() && flights.lease.covers_reads(since_boot())) {
             return self.confirm(answers);
         }
         let free = flights.hold_leased(answers);
@@ -167,7 +168,7 @@ impl<S: Service> Core<S> {
     }
 
     pub(super) fn renew_lease(&mut self) -> Option<Event> {
-        let is_due = self.lease().is_some_and(|lease| lease.is_due(lease_clock()));
+        let is_due = self.lease().is_some_and(|lease| lease.is_due(since_boot()));
         is_due.then(|| self.confirm(Vec::new())).flatten()
     }
 
@@ -192,7 +193,7 @@ impl<S: Service> Core<S> {
         }
         let number = flights.hold_for_confirm(answers);
         if self.node.replica().is_leased() {
-            flights.lease.asks(number, lease_clock());
+            flights.lease.asks(number, since_boot());
         }
         match primary.confirm() {
             Ok(confirm) => {

@@ -213,9 +213,3 @@ fn may_poll() -> bool {
     static CORES: OnceLock<usize> = OnceLock::new();
     *CORES.get_or_init(|| available_parallelism().map_or(1, usize::from)) > 1
 }
-
-/// The clock of leases. It goes on while the host is suspended.
-pub(super) fn lease_clock() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    Duration::try_from(time).expect("the host has started before now")
-}

@@ -7,6 +7,7 @@
 //! bounded queue in front of the core.
 
 mod belonging;
+mod clocks;
 mod core;
 mod effects;
 mod exit;

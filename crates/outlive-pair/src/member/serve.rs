@@ -18,8 +18,8 @@ use crate::lease::RENEW_EVERY;
 use crate::machine::{Effect, Event};
 use crate::{Role, Service};
 
+use super::clocks::since_boot;
 use super::core::{Core, Due, Link};
-use super::flights::lease_clock;
 use super::shared::{Input, Queued};
 use super::turns::Turns;
 
@@ -161,7 +161,7 @@ impl<S: Service> Core<S> {
 
     fn deadline(&self) -> Instant {
         let deadline = self.tick_at.unwrap_or_else(|| Instant::now() + IDLE_CHECK);
-        match self.lease().is_some_and(|lease| lease.is_wanted(lease_clock())) {
+        match self.lease().is_some_and(|lease| lease.is_wanted(since_boot())) {
             true => deadline.min(Instant::now() + RENEW_EVERY),
             false => deadline,
         }

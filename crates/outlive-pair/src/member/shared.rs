@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::UNIX_EPOCH;
 
 use outlive::membership::Membership;
 use outlive::status::{HeldState, LedgerView, RegionId};
@@ -81,7 +80,7 @@ pub(super) struct Shared {
     /// operator](outlive::status::PurposeView::is_inactive). The manager is asked only if this has
     /// a receiver.
     pub(super) active_region: watch::Sender<Option<RegionId>>,
-    /// The pair's time less that of the host, as a primary has last found it. It wraps around.
+    /// The pair's time less the monotonic one, as a primary has last found it. It wraps around.
     pub(super) clock_offset_ms: AtomicU64,
     /// The last state of which this member has dropped a part.
     pub(super) set_aside: Mutex<Option<SetAside>>,
@@ -130,7 +129,7 @@ impl Shared {
 
     /// The pair's time, while this member is primary.
     pub(super) fn now_ms(&self) -> u64 {
-        host_ms().wrapping_add(self.clock_offset_ms.load(Ordering::Relaxed))
+        super::clocks::boot_ms().wrapping_add(self.clock_offset_ms.load(Ordering::Relaxed))
     }
 
     /// Sends each answer to its caller.
@@ -272,12 +271,6 @@ impl Counters {
             max_state_bytes: read(&self.max_state_bytes),
         }
     }
-}
-
-/// The host's time of day, in milliseconds since 1970.
-pub(super) fn host_ms() -> u64 {
-    let time = UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Locks the mutex, even if another thread panicked while it held it. The data behind these locks

@@ -45,7 +45,8 @@ impl Member {
     }
 
     /// The pair's time, while this member is primary.
-    pub(crate) fn now_ms(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn now_ms(&self) -> u64 {
         self.inner.shared.now_ms()
     }
 

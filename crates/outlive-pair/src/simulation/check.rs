@@ -4,6 +4,7 @@
 //! - A reply that reflects a set leaves only when that set is persistent in the region.
 //! - Under one generation, only one member's replies leave.
 //! - A client never sees a value or a time older than any client had seen before it asked.
+//! - The pair's time is never far ahead of the true one.
 //! - All replies agree on the fees at each point of the history, whichever edition gave them.
 //!
 //! At the end:

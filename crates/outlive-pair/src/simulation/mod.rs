@@ -5,7 +5,7 @@
 //! - Messages are late or lost.
 //! - Members crash, restart, or pause for longer than any timeout.
 //! - The unit loses power, or comes back without its medium or with an older copy of it.
-//! - Clocks disagree and jump.
+//! - Clocks disagree, and jump in both directions.
 //! - From the seed [`HANDOVERS`] to [`EFFECTS`], snapshots are slow, and handovers fall into them.
 //! - From the seed [`EFFECTS`] to [`DEPLOYS`], requests journal long effects, or are undone.
 //! - From the seed [`DEPLOYS`] on, members leave and return with other code, and requests panic.
@@ -113,6 +113,8 @@ struct Summary {
     kept_after_fence: u64,
     leased_reads: u64,
     leased_reads_after_fence: u64,
+    jumps_back: u64,
+    jumps_forward: u64,
 }
 
 impl Summary {
@@ -141,6 +143,8 @@ impl Summary {
         self.kept_after_fence += other.kept_after_fence;
         self.leased_reads += other.leased_reads;
         self.leased_reads_after_fence += other.leased_reads_after_fence;
+        self.jumps_back += other.jumps_back;
+        self.jumps_forward += other.jumps_forward;
     }
 }
 
@@ -216,6 +220,7 @@ fn pairs_keep_their_promises_in_every_seed() {
         ("regions lost with their unit's memory", sum.regions_lost * 20),
         ("older copies of a medium", sum.older_copies * 20),
         ("states written back", sum.written_back * 20),
+        ("clocks that jump", sum.jumps_back.min(sum.jumps_forward) * 20),
     ] {
         assert!(count >= seeds, "{what}: too few to prove anything: {sum:?}");
     }

@@ -147,6 +147,7 @@ impl<S: Service> Node<S> {
             batch_bytes: self.limits.batch_bytes,
             is_full,
             format_level: self.format_level,
+            ahead_ms: self.pair_clock.ahead_ms(),
             can_make_room: !is_full && (self.leading.saving == Saving::UnderWay || self.may_save(now)),
         };
         let blank = self
@@ -478,7 +479,8 @@ impl<S: Service> Node<S> {
 
     /// Handles a tick as primary.
     pub(super) fn serve_on(&mut self, now: Clock) -> Vec<Effect> {
-        let mut effects = self.work(now);
+        let mut effects = Vec::from_iter(self.journal_time(now));
+        effects.extend(self.work(now));
         effects.extend(self.refresh(now));
         if self.is_outgrown() {
             effects.push(Effect::Rest { ms: MEASURE_MS.0 });

@@ -16,6 +16,11 @@ const IN_DOUBT: &str = "its snapshot differs from the primary's although both ru
     crash may change the state. Give the members the same settings, make `apply` deterministic and \
     let `restore` read everything, or declare that the service has no stable snapshots";
 
+const FAR_MS: u64 = 60_000;
+const FAR_FROM_HOST: &str = "the pair's time differs from this host's by over a minute, and approaches it \
+    by 1 % of the time that passes. Check the host's clock. If that is right and the pair is behind, stop \
+    all members and start them again";
+
 impl<S: Service> Core<S> {
     /// Publishes the state's size. Logs when the state becomes too large for a snapshot, and when
     /// it fits again.
@@ -54,12 +59,16 @@ impl<S: Service> Core<S> {
     }
 
     /// Publishes a primary's time and the warning of its service. Both change without an event.
-    pub(super) fn publish_service(&self) {
+    pub(super) fn publish_service(&mut self) {
         let mut warning = None;
         if self.node.role() == Role::Primary {
             let host = self.clock();
             let unix_ms = self.node.time_ms(host);
-            let offset_ms = unix_ms.wrapping_sub(host.unix_ms);
+            if unix_ms.abs_diff(host.unix_ms) >= FAR_MS && !std::mem::replace(&mut self.is_offset_known, true)
+            {
+                self.log_finding(FAR_FROM_HOST);
+            }
+            let offset_ms = unix_ms.wrapping_sub(host.mono_ms);
             self.shared.clock_offset_ms.store(offset_ms, Ordering::Relaxed);
             warning = self.node.replica().service().status_warning(Moment { unix_ms });
         }

@@ -50,6 +50,11 @@ impl World {
                 if let Err(violation) = self.check.shown(&self.clients[client], &reply) {
                     self.violation.get_or_insert(violation);
                 }
+                // The margin covers skews, and monotonic clocks that run fast.
+                if self.check.seen.at_ms > self.unix_ms() + 4 * SKEW_MS {
+                    self.violation
+                        .get_or_insert("the pair's time has jumped ahead".to_owned());
+                }
                 self.summary.acknowledged += 1;
                 let asked = &self.clients[client];
                 self.summary.reads += u64::from(asked.doing == Doing::Reading);

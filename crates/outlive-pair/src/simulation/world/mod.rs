@@ -37,6 +37,9 @@ const FAULTS_UNTIL_US: u64 = 150_000;
 const LIMIT_US: u64 = 60_000_000;
 /// Start of all clocks.
 const EPOCH_MS: u64 = 1_000_000;
+/// Greatest difference between two hosts' clocks, without a jump.
+const SKEW_MS: u64 = 5000;
+const JUMP_MS: i64 = 600_000;
 
 /// One life of a member: its index, and the number of its earlier lives.
 type Life = (usize, u64);
@@ -134,6 +137,8 @@ struct Member {
     link: Link,
     kept: Kept,
     skew_ms: u64,
+    /// How far its time of day has jumped beside that. A member begins without such a jump.
+    jump_ms: i64,
 }
 
 enum Link {
@@ -204,7 +209,7 @@ impl World {
         let mut random = Random::new(seed);
         let clients: Vec<_> = (0..CLIENTS).map(|id| Client::new(id, &mut random)).collect();
         let members = (0..MEMBERS)
-            .map(|_| Member::dead(random.between(0, 5000)))
+            .map(|_| Member::dead(random.between(0, SKEW_MS)))
             .collect();
         let max_snapshot = if random.chance(300) {
             random.between(SMALL_SNAPSHOT_BYTES.0, SMALL_SNAPSHOT_BYTES.1)
@@ -401,7 +406,17 @@ impl World {
             Action::TellPrimary(event) => self.tell_primary(event),
             Action::CopyMedium => self.copy_medium(),
             Action::LoseMedium => self.lose_medium(),
-            Action::ClockJump(member) => self.members[member].skew_ms = self.random.between(0, 5000),
+            Action::ClockJump(member) => self.jump_clock(member),
+        }
+    }
+
+    fn jump_clock(&mut self, member: usize) {
+        let (member, drawn_ms) = (&mut self.members[member], self.random.between(0, SKEW_MS));
+        member.skew_ms = drawn_ms;
+        if member.node.is_some() {
+            member.jump_ms = [-JUMP_MS, 0, JUMP_MS][(drawn_ms % 3) as usize];
+            self.summary.jumps_back += u64::from(member.jump_ms < 0);
+            self.summary.jumps_forward += u64::from(member.jump_ms > 0);
         }
     }
 
@@ -421,16 +436,21 @@ impl World {
         }
     }
 
-    fn clock(&self, member: usize) -> Clock {
-        let now_ms = self.now_us / 1000;
+    /// The true time of day.
+    fn unix_ms(&self) -> u64 {
         let epoch_ms = if self.has_deploys {
             deploys::EPOCH_MS
         } else {
             EPOCH_MS
         };
+        epoch_ms + self.now_us / 1000
+    }
+
+    fn clock(&self, member: usize) -> Clock {
+        let Member { skew_ms, jump_ms, .. } = self.members[member];
         Clock {
             mono_ms: self.mono_us(member) / 1000 + member as u64,
-            unix_ms: epoch_ms + now_ms + self.members[member].skew_ms,
+            unix_ms: (self.unix_ms() + skew_ms).saturating_add_signed(jump_ms),
         }
     }
 
@@ -473,6 +493,7 @@ impl Member {
             link: Link::None,
             kept: Kept::default(),
             skew_ms,
+            jump_ms: 0,
         }
     }
 
