@@ -308,7 +308,7 @@ impl<'a> Step<'a> {
         }
         // Job queues delete several keys for each job, of which usually one exists.
         let mut held: Vec<&[u8]>;
-        let moment = time_of_day::in_pairs_time(&call, self.turn.ahead_ms);
+        let moment = time_of_day::replacement(&call, self.view(call.database), self.turn.ahead_ms);
         let call = if matches!(manner, Manner::Deletes) {
             let store = &self.databases.stores[call.database];
             let keys = call.keys().filter(|key| store.holds(key));

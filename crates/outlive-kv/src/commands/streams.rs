@@ -8,6 +8,7 @@ mod groups;
 mod info;
 mod reads;
 
+pub(crate) use entries::{next_id, place_of_star};
 pub(crate) use reads::Read;
 
 use super::{Args, Command, Manner, NO_KEYS, ONE_KEY, read, shrink, write};

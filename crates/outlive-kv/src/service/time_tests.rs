@@ -62,6 +62,9 @@ fn a_time_of_day_is_that_of_the_host_in_arguments_and_replies() {
         assert_eq!(two.ask("exists k"), ":0 ");
 
         two.ask("xadd s 1-1 f v");
+        for id in ["1800000000000-0", "1800000000000-1"] {
+            assert_eq!(two.ask("xadd s maxlen ~ 9 * f *"), format!("$15 {id} "));
+        }
         two.ask("xgroup create s g 0");
         two.ask("xclaim s g c 0 1-1 force time 1799999999223");
         assert!(two.ask("xpending s g - + 1").contains(":777 "));

@@ -35,6 +35,21 @@ pub(super) fn xadd(store: &mut Store, args: Args<'_>) -> Outcome {
     Ok(id.into())
 }
 
+/// The place of the `*` among the arguments of `XADD`, if they have one for the id.
+pub(crate) fn place_of_star(args: Args<'_>) -> Option<usize> {
+    let (_, rest) = Options::parse(&args[1..], true).ok()?;
+    matches!(rest, [b"*", ..]).then(|| args.len() - rest.len())
+}
+
+/// The id for which that `*` stands at this time.
+pub(crate) fn next_id(view: View<'_>, key: &[u8], now_ms: u64) -> Option<Id> {
+    let last = view
+        .read::<Stream>(key)
+        .ok()?
+        .map_or(Id::ZERO, |it| it.log.last_id);
+    NewId::Now.after(last, now_ms).ok()
+}
+
 pub(super) fn xtrim(store: &mut Store, args: Args<'_>) -> Outcome {
     let (options, []) = Options::parse(&args[1..], false)? else {
         return Err(CommandError::Syntax);
