@@ -33,15 +33,22 @@ pub struct FrozenReplica {
     service: Result<Frozen, Vec<u8>>,
     /// It must load the service's snapshot before that is written.
     spare: Option<Spare>,
+    /// The state is too large for a copy of its snapshot.
+    pub(crate) is_large: bool,
 }
 
 impl FrozenReplica {
     pub(crate) fn new(head: Head, service: Result<Frozen, Vec<u8>>, spare: Option<Spare>) -> Self {
-        Self { head, service, spare }
+        Self {
+            head,
+            service,
+            spare,
+            is_large: false,
+        }
     }
 
     /// Measures the snapshot by writing the whole state once without keeping the bytes. With a
-    /// spare, it keeps them and tries them there.
+    /// spare, it keeps them and tries them there. A large state is written to the spare once more.
     ///
     /// # Errors
     /// Errors of the service itself. Counting its bytes cannot fail.
@@ -51,7 +58,7 @@ impl FrozenReplica {
 
     /// As [`measure`](Self::measure), but stops counting once the snapshot is no longer wanted.
     pub(crate) fn measure_while(mut self, is_wanted: &dyn Fn() -> bool) -> io::Result<Measured> {
-        if let Some(spare) = self.spare {
+        if let Some(spare) = self.spare.take_if(|_| !(self.is_large && self.service.is_ok())) {
             let snapshot = match self.service {
                 Ok(frozen) => {
                     let mut snapshot = Vec::new();
@@ -71,6 +78,9 @@ impl FrozenReplica {
             }
             Err(snapshot) => snapshot.len() as u64,
         };
+        if let (Some(spare), Ok(frozen)) = (self.spare, &mut self.service) {
+            spare.try_stream(frozen, service_bytes)?;
+        }
         let version = if self.head.1.is_leased {
             VERSION_WITH_LEASES
         } else {

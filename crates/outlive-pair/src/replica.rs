@@ -19,6 +19,7 @@ use crate::deploy::state_hash::{Keys, StateHash, snapshots_match};
 use crate::deploy::trial::{self, Spare, Urgency};
 use crate::frozen::{FrozenReplica, Saved};
 use crate::guard::guard;
+use crate::ledger::Home;
 use crate::replies::{FrozenReplies, Look, Replies};
 use crate::service::{Frozen, read_whole};
 use crate::tenure::{Stamp, Tenure};
@@ -109,7 +110,13 @@ impl<S: Service> Replica<S> {
     /// Advances the journalled time to the primary's clock. The time never goes back.
     pub fn advance(&mut self, now_ms: u64) -> u64 {
         self.at_ms = self.at_ms.max(now_ms);
+        self.pass_time(self.at_ms);
         self.at_ms
+    }
+
+    /// See [`Service::pass_time`].
+    pub(crate) fn pass_time(&mut self, unix_ms: u64) {
+        self.service.pass_time(Moment { unix_ms }, false);
     }
 
     /// Undoes an [`advance`](Self::advance) on which neither the state nor a reply has relied.
@@ -289,7 +296,7 @@ impl<S: Service> Replica<S> {
     }
 
     /// The defaults of a typed state may differ between processes, so its first state is stored.
-    fn is_typed(&self) -> bool {
+    pub(crate) fn is_typed(&self) -> bool {
         self.service.hosted().is_some()
     }
 
@@ -297,6 +304,17 @@ impl<S: Service> Replica<S> {
     pub(crate) fn adopt_level(&mut self, level: u32) {
         let adopt = || self.service.hosted().is_some_and(|it| it.adopt_level(level));
         self.basis.is_outdated |= guard(adopt) == Ok(true);
+    }
+
+    /// See [`Service::move_in`].
+    pub(crate) fn move_in(&mut self, home: Option<&Home>, unix_ms: u64) {
+        let unix_ms = unix_ms.max(self.at_ms);
+        self.basis.is_outdated |= self.service.move_in(home, Moment { unix_ms });
+    }
+
+    /// See [`Service::move_back`].
+    pub(crate) fn move_back(&mut self) {
+        self.service.move_back();
     }
 
     /// Whether the last trial has shown that snapshots omit an attribute.
@@ -392,6 +410,7 @@ impl<S: Service> Replica<S> {
 
     /// A member begins to serve as primary.
     pub fn begin(&mut self, at_ms: u64, generation: u64, bounds: ReplyBounds) {
+        self.service.pass_time(Moment { unix_ms: at_ms }, true);
         let at_ms = self.advance(at_ms);
         self.is_first_tenure = self.tenure.generation() == 0;
         self.tenure.begin(at_ms, generation);
@@ -500,18 +519,20 @@ impl<S: Service> Replica<S> {
             true => FrozenReplies::none(),
             false => self.replies.freeze(),
         };
-        let tenure = match self.replay.is_alike() {
-            true => self.tenure.clone(),
-            false => self.tenure.stamped(Stamp {
+        let tenure = match self.tells_editions_apart() {
+            false => self.tenure.clone(),
+            true => self.tenure.stamped(Stamp {
                 edition: self.replay.edition(),
                 is_strict: self.basis.is_strict,
             }),
         };
-        FrozenReplica::new(
+        let mut frozen = FrozenReplica::new(
             (self.at_ms, tenure, self.replies.bounds().into(), replies),
             service,
-            Spare::of(&self.service).filter(|_| self.basis.wants_trial()),
-        )
+            Spare::of(&self.service).filter(|_| self.is_typed() || self.basis.wants_trial()),
+        );
+        frozen.is_large = !self.basis.is_copied();
+        frozen
     }
 
     /// Replaces the whole replica by a snapshot. `None` restores the state before the first
@@ -554,7 +575,9 @@ impl<S: Service> Replica<S> {
         let mut saved = Saved::read(&mut snapshot)?;
         let (stamp, bytes) = (saved.tenure.take_stamp(), saved.service);
         self.basis = Basis::loaded(bytes, stamp.is_some_and(|it| it.is_strict));
-        if !may_stream || self.basis.wants_sample() || self.is_of_other_code(stamp) {
+        // The edition of a typed state in Python does not cover all of its types.
+        let may_be_refitted = self.is_of_other_code(stamp) || self.is_typed() && !self.has_trials;
+        if !may_stream || self.basis.wants_sample() || may_be_refitted {
             self.restore_checked(&read_whole(&mut snapshot, bytes)?, stamp)?;
         } else {
             (self.service_bytes, self.lacks_fingerprint) =
@@ -568,11 +591,17 @@ impl<S: Service> Replica<S> {
     fn restore_checked(&mut self, snapshot: &[u8], stamp: Option<Stamp>) -> Result<(), RestoreError> {
         self.restore_service(snapshot)?;
         self.basis = Basis::loaded(snapshot.len() as u64, stamp.is_some_and(|it| it.is_strict));
-        let (service, is_of_other_code) = (&self.service, self.is_of_other_code(stamp));
+        let (service, fit) = (&self.service, self.service.fit());
+        let is_of_other_code = self.is_of_other_code(stamp) || fit.is_foreign || fit.is_changed;
         if is_of_other_code {
             self.basis.examine(service, snapshot, &self.declared);
         }
+        if let Some(what) = fit.loss() {
+            self.replay.diverge(Divergence::Drops(what));
+        }
+        self.basis.is_outdated |= fit.is_changed;
         let is_outdated = self.basis.is_outdated;
+        self.basis.is_refitted = is_outdated && self.is_typed();
         match self.rewrites_loads() {
             false => self.basis.keep_sample(snapshot),
             true if is_of_other_code => self.basis.note_rewritten(|| !is_outdated),
@@ -584,7 +613,12 @@ impl<S: Service> Replica<S> {
     }
 
     fn is_of_other_code(&self, stamp: Option<Stamp>) -> bool {
-        !self.replay.is_alike() && stamp.is_none_or(|it| it.edition != self.replay.edition())
+        self.tells_editions_apart() && stamp.is_none_or(|it| it.edition != self.replay.edition())
+    }
+
+    /// Editions of a typed state may have other fields, even if they replay alike.
+    fn tells_editions_apart(&self) -> bool {
+        !self.replay.is_alike() || self.is_typed()
     }
 
     /// Restores the rest of the replica, after its service.
@@ -595,6 +629,7 @@ impl<S: Service> Replica<S> {
         }
         self.replies = Replies::restore(saved.bounds.into(), saved.sessions);
         self.at_ms = saved.at_ms;
+        self.pass_time(saved.at_ms);
         self.tenure = saved.tenure;
         self.is_first_tenure = false;
         Ok(())
@@ -681,7 +716,8 @@ impl<S: Service> Replica<S> {
 
 /// The snapshot of a service in its initial state. It is empty if no check needs it.
 fn initial_snapshot(service: &impl Service) -> Vec<u8> {
-    let snapshot = (!service.replays_alike()).then(|| guard(|| service.snapshot()).ok());
+    let is_needed = !service.replays_alike() || service.hosted().is_some();
+    let snapshot = is_needed.then(|| guard(|| service.snapshot()).ok());
     snapshot.flatten().unwrap_or_default()
 }
 

@@ -130,9 +130,9 @@ pub enum CallError {
         bytes: usize,
     },
     /// A reader cannot go on without a gap. Its next event was dropped, or its id is not one of
-    /// this state, as after the restore of an older backup.
+    /// this state, because a restore has taken that event back.
     #[error(
-        "a reader cannot go on behind event {after}, only behind {dropped} to {last}; read the new events, and query the state"
+        "a reader cannot go on behind event {after}, which is too old or was taken back by a restore (the pair has events from behind {dropped} to {last}); read the new events, and query the state"
     )]
     EventsGone {
         /// The id behind which the reader wanted to go on.

@@ -7,6 +7,7 @@ use outlive::status::LedgerView;
 use thiserror::Error;
 
 use crate::guard::guard;
+use crate::ledger::{Fit, Home};
 use crate::{Journalled, Led, Trials, Turn};
 
 /// A state machine that a pair replicates.
@@ -166,6 +167,30 @@ pub trait Service: Send + 'static {
     fn adopt_level(&self, level: u32) -> bool {
         let _ = level;
         false
+    }
+
+    /// How the types of a service with a ledger fit the snapshot that it has loaded last.
+    #[doc(hidden)]
+    fn fit(&self) -> Fit {
+        Fit::default()
+    }
+
+    /// A service with a ledger is about to serve in this region. Returns whether it has noted that
+    /// in its state, so that it should begin with a snapshot.
+    #[doc(hidden)]
+    fn move_in(&mut self, home: Option<&Home>, at: Moment) -> bool {
+        let _ = (home, at);
+        false
+    }
+
+    /// That snapshot cannot be saved, so the service takes its note back.
+    #[doc(hidden)]
+    fn move_back(&mut self) {}
+
+    /// The pair's time has reached `at`. With `is_outage`, no member has served meanwhile.
+    #[doc(hidden)]
+    fn pass_time(&mut self, at: Moment, is_outage: bool) {
+        let _ = (at, is_outage);
     }
 
     /// The hashes of a hosted service's state, if it knows more of its structure than a snapshot

@@ -24,6 +24,9 @@ pub(crate) struct Basis {
     pub(crate) is_strict: bool,
     /// The region has no snapshot as this code writes it.
     pub(crate) is_outdated: bool,
+    /// That is because a typed state has new types. Their defaults may differ between members, so
+    /// it is served only from a snapshot of its own.
+    pub(crate) is_refitted: bool,
     pub(crate) dropped: Option<Dropped>,
     pub(crate) bytes: u64,
     /// The service's part of the snapshot that was loaded in a strict pair, unless it is huge.
@@ -64,7 +67,7 @@ impl Basis {
     }
 
     pub(crate) fn wants_sample(&self) -> bool {
-        self.is_strict && self.bytes <= COPIED_BYTES as u64
+        self.is_strict && self.is_copied()
     }
 
     /// Keeps the snapshot that was just loaded, for a trial.
@@ -88,7 +91,7 @@ impl Basis {
     }
 
     pub(crate) fn saved(&mut self, bytes: u64) {
-        (self.is_outdated, self.bytes) = (false, bytes);
+        (self.is_outdated, self.is_refitted, self.bytes) = (false, false, bytes);
     }
 
     /// Whether a snapshot is worth its time before the journal needs one.
@@ -98,7 +101,12 @@ impl Basis {
 
     /// Whether the next snapshot is tried before it replaces the journal.
     pub(crate) fn wants_trial(&self) -> bool {
-        self.is_outdated || self.bytes <= COPIED_BYTES as u64
+        self.is_outdated || self.is_copied()
+    }
+
+    /// Whether a check may hold a copy of the snapshot.
+    pub(crate) fn is_copied(&self) -> bool {
+        self.bytes <= COPIED_BYTES as u64
     }
 
     /// `service` has just loaded this snapshot of another edition.

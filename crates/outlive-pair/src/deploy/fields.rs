@@ -40,6 +40,10 @@ impl Declared {
             Err(Opaque) => Self::default(),
         }
     }
+
+    pub(crate) fn checksum(&self) -> u32 {
+        self.0.iter().fold(0, |sum, key| sum.wrapping_add(*key))
+    }
 }
 
 /// Describes what `loaded` has and `rewritten` lacks.
@@ -47,29 +51,45 @@ pub(crate) fn lost(loaded: &[u8], rewritten: &[u8], declared: &Declared) -> Resu
     let (mut before, mut after) = (Census::new(declared), Census::new(declared));
     after.walk(rewritten)?;
     before.walk(loaded)?;
-    let mut changes = HashMap::<Key, i64>::new();
-    for (census, sign) in [(&before, -1), (&after, 1)] {
-        for ((_, key), count) in &census.keys {
-            *changes.entry(*key).or_default() += sign * i64::from(*count);
-        }
-    }
-    changes.retain(|_, change| *change < 0);
-    if changes.is_empty() {
+    let rarer = after.rarer_than(&before);
+    if rarer.is_empty() {
         return Ok((before.values > after.values).then(|| "values without names".to_owned()));
     }
-    after.rarer = Some(changes.into_keys().collect());
+    after.rarer = Some(rarer);
     if after.walk(loaded)? {
         after.report("entries".to_owned());
     }
-    let mut parts = Vec::from_iter(after.lost);
+    Ok(listed(after.lost))
+}
+
+/// Whether `rewritten` lacks both a name and a value that `loaded` has. An alias keeps the values.
+/// Those that `skip_serializing_if` usually leaves out do not count: nil, false, zero and `""`.
+pub(crate) fn loses_values(loaded: &[u8], rewritten: &[u8]) -> bool {
+    let declared = Declared::default();
+    let [before, after] = [loaded, rewritten].map(|bytes| {
+        let mut census = Census::new(&declared);
+        census.occurrences = Some(HashMap::new());
+        census.walk(bytes).map(|_| census)
+    });
+    let (Ok(before), Ok(after)) = (before, after) else {
+        return false;
+    };
+    let left = |value| after.occurrences.as_ref().and_then(|it| it.get(value));
+    let mut values = before.occurrences.iter().flatten();
+    !after.rarer_than(&before).is_empty() && values.any(|(value, count)| left(value) < Some(count))
+}
+
+/// Names the first few losses in a sentence.
+pub(super) fn listed(lost: BTreeSet<String>) -> Option<String> {
+    let mut parts = Vec::from_iter(lost.into_iter().take(NAMES + 1));
     if parts.len() > NAMES {
         parts[NAMES] = "more".to_owned();
     }
-    Ok(match &parts[..] {
+    match &parts[..] {
         [] => None,
         [only] => Some(only.clone()),
         [first @ .., last] => Some(format!("{} and {last}", first.join(", "))),
-    })
+    }
 }
 
 struct Census<'a> {
@@ -78,6 +98,8 @@ struct Census<'a> {
     keys: HashMap<(Place, Key), u32>,
     /// Numbers, strings and the like, without the keys of maps.
     values: u64,
+    /// How often each of those occurs, by its checksum, if that is wanted.
+    occurrences: Option<HashMap<u32, u32>>,
     /// Set for the walk that names the losses, in which each of these keys uses up an occurrence.
     rarer: Option<HashSet<Key>>,
     lost: BTreeSet<String>,
@@ -93,6 +115,7 @@ impl<'a> Census<'a> {
             declared,
             keys: HashMap::new(),
             values: 0,
+            occurrences: None,
             rarer: None,
             lost: BTreeSet::new(),
             key: String::new(),
@@ -107,6 +130,17 @@ impl<'a> Census<'a> {
             Err(_) => Format::MessagePack,
         };
         format.walk(bytes, Walk::value(self, None)).ok_or(Opaque)
+    }
+
+    fn rarer_than(&self, before: &Self) -> HashSet<Key> {
+        let mut changes = HashMap::<Key, i64>::new();
+        for (census, sign) in [(before, -1), (self, 1)] {
+            for ((_, key), count) in &census.keys {
+                *changes.entry(*key).or_default() += sign * i64::from(*count);
+            }
+        }
+        changes.retain(|_, change| *change < 0);
+        changes.into_keys().collect()
     }
 
     /// Returns whether the key is lost.
@@ -158,8 +192,13 @@ impl<'a, 'b> Walk<'a, 'b> {
         }
     }
 
-    fn leaf<E>(self) -> Result<bool, E> {
+    fn leaf<E>(self, bytes: &[u8]) -> Result<bool, E> {
         self.census.values += u64::from(!self.is_key);
+        if let Some(occurrences) = &mut self.census.occurrences
+            && bytes.iter().any(|byte| *byte != 0)
+        {
+            *occurrences.entry(crc32c::crc32c(bytes)).or_default() += 1;
+        }
         Ok(false)
     }
 }
@@ -215,7 +254,7 @@ impl<'de> Visitor<'de> for Walk<'_, '_> {
         if self.is_key {
             Ok(self.census.count(self.place, text))
         } else {
-            self.leaf()
+            self.leaf(text.as_bytes())
         }
     }
 
@@ -223,24 +262,24 @@ impl<'de> Visitor<'de> for Walk<'_, '_> {
         Ok(false)
     }
 
-    fn visit_bool<E>(self, _: bool) -> Result<bool, E> {
-        self.leaf()
+    fn visit_bool<E>(self, flag: bool) -> Result<bool, E> {
+        self.leaf(&[flag.into()])
     }
 
-    fn visit_i64<E>(self, _: i64) -> Result<bool, E> {
-        self.leaf()
+    fn visit_i64<E>(self, number: i64) -> Result<bool, E> {
+        self.leaf(&number.to_le_bytes())
     }
 
-    fn visit_u64<E>(self, _: u64) -> Result<bool, E> {
-        self.leaf()
+    fn visit_u64<E>(self, number: u64) -> Result<bool, E> {
+        self.leaf(&number.to_le_bytes())
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<bool, E> {
-        self.leaf()
+    fn visit_f64<E>(self, number: f64) -> Result<bool, E> {
+        self.leaf(&number.to_le_bytes())
     }
 
-    fn visit_bytes<E>(self, _: &[u8]) -> Result<bool, E> {
-        self.leaf()
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<bool, E> {
+        self.leaf(bytes)
     }
 }
 

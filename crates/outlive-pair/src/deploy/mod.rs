@@ -4,15 +4,18 @@
 //! - It journals a [`check`] of its replies with each batch, and a [`state_hash`] now and then.
 //! - Every other member compares its [`replay`] with those.
 //! - Other code examines the snapshot that is its [`basis`] for [`fields`] that it would drop.
+//!   A typed state knows how its types [`fit`] that snapshot.
 //!
 //! No check changes the serving state. Only a fact stops a member: a reply or a state that differs,
-//! or a snapshot that does not load. What a correct service could cause too is only reported.
+//! a snapshot that does not load, or a field that is lost. What a correct service could cause too
+//! is only reported.
 
 pub(crate) mod basis;
 pub(crate) mod check;
 pub(crate) mod checks_in_times;
 pub(crate) mod edition;
-mod fields;
+pub(crate) mod fields;
+pub(crate) mod fit;
 pub(crate) mod parting;
 pub(crate) mod replay;
 pub(crate) mod state_hash;

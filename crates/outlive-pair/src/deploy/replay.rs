@@ -33,6 +33,8 @@ pub(crate) enum Divergence {
     Uncompared,
     #[error("it saves attributes that the primary's snapshots omit, so only an unverified replay has them")]
     Omitted,
+    #[error("its code would drop {0} of the state")]
+    Drops(String),
 }
 
 /// What it means that a snapshot differs from that of a primary of the same edition.

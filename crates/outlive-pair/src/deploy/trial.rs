@@ -1,11 +1,14 @@
 //! Tries a snapshot where `restore` cannot reach the serving state: in a spare instance that the
 //! service has offered, or in another process that its binding starts.
 
-use std::{fmt, io};
+use std::io::BufReader;
+use std::{fmt, io, thread};
 
-use crate::Service;
+use outlive::layers::threads;
+
 use crate::guard::guard;
 use crate::typed::CHANGED;
+use crate::{Frozen, Service};
 
 /// What the binding of another language does in place of a [spare](Service::spare). Each call is
 /// made while the state stands still.
@@ -61,6 +64,26 @@ impl Spare {
     /// Loads a snapshot of the state that the service had when it offered this spare.
     pub(crate) fn try_snapshot(mut self, snapshot: &[u8]) -> io::Result<()> {
         self.load(snapshot)?;
+        self.compare()
+    }
+
+    /// The same for a frozen state of so many bytes, of which it makes no copy.
+    pub(crate) fn try_stream(mut self, frozen: &mut Frozen, bytes: u64) -> io::Result<()> {
+        let (from, mut to) = io::pipe()?;
+        thread::scope(|scope| {
+            let write = move || frozen.write_to(&mut to);
+            let writer = threads::for_callbacks("pair-trial").spawn_scoped(scope, write)?;
+            let mut from = BufReader::new(from);
+            let loaded = guard(|| self.0.restore_from(&mut from, bytes).map_err(|error| error.0));
+            // A closed pipe would raise SIGPIPE.
+            io::copy(&mut from, &mut io::sink())?;
+            writer.join().expect("writing catches the service's panics")?;
+            loaded.flatten().map_err(failed)
+        })?;
+        self.compare()
+    }
+
+    fn compare(self) -> io::Result<()> {
         match guard(|| self.0.hosted().is_some_and(Service::differs_from_original)) {
             Ok(false) => Ok(()),
             Ok(true) => Err(io::Error::other(format!("the state {CHANGED}"))),

@@ -1,4 +1,5 @@
-//! The newest events, and the positions of their consumers. Ids count from 1 without gaps.
+//! The newest events, and the positions of their consumers. All numbers here are
+//! [places](super::ids).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -6,17 +7,20 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
+use super::ids::Ids;
+
 /// About the memory that an event takes beside its bytes.
 const OVERHEAD_BYTES: u64 = 64;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Events {
-    /// The id of the last event that was dropped.
+    pub(super) ids: Ids,
+    /// The last event that was dropped.
     dropped: u64,
     /// Each with the value that `emitted_bytes` had before it.
     kept: VecDeque<(u64, Arc<ByteBuf>)>,
     emitted_bytes: u64,
-    /// The id of the last event that each consumer has handled. It is never below `dropped`.
+    /// The last event that each consumer has handled. It is never below `dropped`.
     consumers: BTreeMap<String, u64>,
 }
 
@@ -36,11 +40,26 @@ impl Events {
 
     /// Drops the oldest events above this size, unless a consumer has not handled them.
     pub(super) fn trim(&mut self, limit_bytes: u64) {
-        let handled = self.slowest().map_or(self.last(), |(_, id)| id);
+        let handled = self.slowest().map_or(self.last(), |(_, place)| place);
         while self.dropped < handled && self.bytes_after(self.dropped) > limit_bytes {
             self.kept.pop_front();
             self.dropped += 1;
+            self.ids.forget_before(self.dropped);
         }
+    }
+
+    /// Gives the next event an id above this one.
+    pub(super) fn skip_to(&mut self, id: u64) {
+        let step = id.saturating_sub(self.last());
+        self.ids.skip(self.last(), step);
+        self.dropped += step;
+        self.consumers.values_mut().for_each(|place| *place += step);
+    }
+
+    /// The place of the event with this id, if a reader can go on behind it.
+    pub(super) fn place_of(&self, id: u64) -> Option<u64> {
+        let place = self.ids.place_up_to(id);
+        (self.ids.at(place) == id && (self.dropped..=self.last()).contains(&place)).then_some(place)
     }
 
     /// The size of the events that are kept.
@@ -56,10 +75,12 @@ impl Events {
         self.dropped + self.kept.len() as u64
     }
 
-    /// The events that follow this id. There are none if the next one was dropped.
-    pub(super) fn after(&self, id: u64) -> impl Iterator<Item = &ByteBuf> {
-        let first = self.index_after(id).unwrap_or(self.kept.len());
-        self.kept.range(first..).map(|(_, event)| &**event)
+    /// The events that follow this one, as far as their ids are consecutive. There are none if the
+    /// next one was dropped.
+    pub(super) fn after(&self, place: u64) -> impl Iterator<Item = &ByteBuf> {
+        let first = self.index_after(place).unwrap_or(self.kept.len());
+        let count = usize::try_from(self.ids.consecutive_from(place + 1)).unwrap_or(usize::MAX);
+        self.kept.range(first..).take(count).map(|(_, event)| &**event)
     }
 
     pub(super) fn position(&self, consumer: &str) -> Option<u64> {
@@ -68,13 +89,13 @@ impl Events {
 
     /// Each consumer, with its position.
     pub(super) fn consumers(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.consumers.iter().map(|(name, id)| (name.as_str(), *id))
+        self.consumers.iter().map(|(name, place)| (name.as_str(), *place))
     }
 
     /// A position never goes back. A new consumer begins with the oldest event that is kept.
-    pub(super) fn note_handled(&mut self, consumer: &str, id: u64) {
-        let id = id.clamp(self.position(consumer).unwrap_or(self.dropped), self.last());
-        self.consumers.insert(consumer.to_owned(), id);
+    pub(super) fn note_handled(&mut self, consumer: &str, place: u64) {
+        let place = place.clamp(self.position(consumer).unwrap_or(self.dropped), self.last());
+        self.consumers.insert(consumer.to_owned(), place);
     }
 
     pub(super) fn forget(&mut self, consumer: &str) {
@@ -83,8 +104,8 @@ impl Events {
 
     /// A consumer whose unhandled events take at least this size.
     pub(super) fn consumer_behind(&self, bytes: u64) -> Option<&str> {
-        let (name, id) = self.slowest()?;
-        (self.bytes_after(id) >= bytes.max(1)).then_some(name)
+        let (name, place) = self.slowest()?;
+        (self.bytes_after(place) >= bytes.max(1)).then_some(name)
     }
 
     pub(super) fn is_unused(&self) -> bool {
@@ -99,30 +120,31 @@ impl Events {
         }
     }
 
-    /// `None` for ids that no pair can have reached.
-    pub(super) fn restore(saved: SavedEvents) -> Option<Self> {
+    /// `None` for places that no pair can have reached.
+    pub(super) fn restore(saved: SavedEvents, ids: Ids) -> Option<Self> {
         let mut events = Self {
-            dropped: Some(saved.dropped).filter(|id| *id < u64::MAX / 2)?,
+            ids,
+            dropped: Some(saved.dropped).filter(|place| *place < u64::MAX / 2)?,
             ..Self::default()
         };
         saved.kept.into_iter().for_each(|event| events.emit(event));
-        for (consumer, id) in saved.consumers {
-            events.note_handled(&consumer, id);
+        for (consumer, place) in saved.consumers {
+            events.note_handled(&consumer, place);
         }
         Some(events)
     }
 
     fn slowest(&self) -> Option<(&str, u64)> {
-        self.consumers().min_by_key(|(_, id)| *id)
+        self.consumers().min_by_key(|(_, place)| *place)
     }
 
-    fn bytes_after(&self, id: u64) -> u64 {
-        self.index_after(id)
+    fn bytes_after(&self, place: u64) -> u64 {
+        self.index_after(place)
             .map_or(0, |index| self.emitted_bytes - self.kept[index].0)
     }
 
-    fn index_after(&self, id: u64) -> Option<usize> {
-        let index = usize::try_from(id.checked_sub(self.dropped)?).ok()?;
+    fn index_after(&self, place: u64) -> Option<usize> {
+        let index = usize::try_from(place.checked_sub(self.dropped)?).ok()?;
         (index < self.kept.len()).then_some(index)
     }
 }

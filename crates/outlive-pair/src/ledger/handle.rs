@@ -3,6 +3,7 @@
 //! Callers need no runtime. The timers are fired by a task on the member's own thread.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use outlive::Session;
@@ -32,19 +33,23 @@ pub struct Handle {
     member: Member,
     signals: Arc<Signals>,
     activation: watch::Receiver<Option<RegionId>>,
+    /// See [`Retention::tick_ms`].
+    tick_ms: u64,
 }
 
 /// Consecutive events that are committed.
 #[derive(Debug)]
 pub struct Page {
     after: u64,
+    /// The id of the first event.
+    first: u64,
     events: Vec<ByteBuf>,
 }
 
 impl Page {
     /// The events with their ids.
     pub fn events(&self) -> impl Iterator<Item = (u64, &[u8])> {
-        (self.after + 1..).zip(self.events.iter().map(|event| &event[..]))
+        (self.first..).zip(self.events.iter().map(|event| &event[..]))
     }
 
     /// Whether it has no events.
@@ -54,7 +59,10 @@ impl Page {
 
     /// The id behind which the next page begins.
     pub fn end(&self) -> u64 {
-        self.after + self.events.len() as u64
+        match self.events.len() as u64 {
+            0 => self.after,
+            count => self.first + count - 1,
+        }
     }
 }
 
@@ -76,6 +84,7 @@ impl Handle {
             activation: member.watch_activation(),
             member,
             signals,
+            tick_ms: retention.tick_ms(),
         };
         handle.member.accompany(|member| {
             Self {
@@ -227,7 +236,14 @@ impl Handle {
         let mut is_there = false;
         loop {
             let due_ms: Option<u64> = self.ask(Request::NextTimer).await?;
-            match due_ms.filter(|due_ms| *due_ms <= until_ms) {
+            let now_ms = self.member.now_ms();
+            let tick_ms = (now_ms < self.keys_end_ms()).then(|| now_ms.saturating_add(self.tick_ms));
+            match due_ms
+                .into_iter()
+                .chain(tick_ms)
+                .min()
+                .filter(|due_ms| *due_ms <= until_ms)
+            {
                 Some(due_ms) => {
                     self.member.skip_to(due_ms).await;
                     self.signals.end_round();
@@ -244,8 +260,25 @@ impl Handle {
 
     async fn keep_timers(self) {
         while let Some(generation) = self.member.tenure().await {
-            self.member.during(generation, self.fire_when_due()).await;
+            let tasks = async { _ = tokio::join!(self.fire_when_due(), self.commit_time()) };
+            self.member.during(generation, tasks).await;
         }
+    }
+
+    /// Commits the pair's time at each tick, until that is behind the end of the last key.
+    async fn commit_time(&self) {
+        let mut committed_ms = 0;
+        loop {
+            sleep(Duration::from_millis(self.tick_ms)).await;
+            let now_ms = self.member.now_ms();
+            if committed_ms < self.keys_end_ms() && self.call(Request::NextTimer).await.is_ok() {
+                committed_ms = now_ms;
+            }
+        }
+    }
+
+    fn keys_end_ms(&self) -> u64 {
+        self.signals.keys_end_ms.load(Ordering::Relaxed)
     }
 
     async fn activated(&self) {
@@ -314,11 +347,12 @@ impl Handle {
 
 fn page(found: Found) -> Result<Page, CallError> {
     let Found { dropped, last, .. } = found;
-    match found.after.unwrap_or(dropped) {
-        after if (dropped..=last).contains(&after) => Ok(Page {
-            after,
-            events: found.events,
-        }),
-        after => Err(CallError::EventsGone { after, dropped, last }),
-    }
+    let after = found.after.unwrap_or(dropped);
+    Ok(Page {
+        after,
+        first: found
+            .first
+            .ok_or(CallError::EventsGone { after, dropped, last })?,
+        events: found.events,
+    })
 }

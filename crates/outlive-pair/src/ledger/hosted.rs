@@ -10,11 +10,13 @@ use serde_bytes::ByteBuf;
 use tokio::sync::watch;
 use tracing::warn;
 
+use super::codes::Code;
+use super::events::Events;
 use super::keys::Key;
 use super::oversight::Oversight;
 use super::request::{Found, Request, Start};
 use super::timers::Timer;
-use super::{Effect, Ledger, Program, Retention, behind_ledger, whole_ms};
+use super::{Effect, Fit, Home, Ledger, Program, Retention, behind_ledger, whole_ms};
 use crate::batch::RECORD_VERSION_OF_LEVEL_4;
 use crate::deploy::state_hash::StateHash;
 use crate::guard::guard;
@@ -25,6 +27,9 @@ use crate::{CallError, Frozen, Journalled, Led, Moment, RestoreError, Service, T
 const PAGE: (usize, usize) = (100, 1 << 20);
 /// No further timer fires in a round whose timers have taken so long. Clients wait for one round.
 pub(super) const ROUND_US: u64 = 20_000;
+/// After a restore, ids go on at the time in microseconds. No history can have come so far, and the
+/// numbers of JavaScript hold them exactly.
+const IDS_PER_MS: u64 = 1000;
 
 pub(super) struct Hosted<P> {
     program: P,
@@ -33,6 +38,12 @@ pub(super) struct Hosted<P> {
     pub(super) signals: Arc<Signals>,
     /// See [`Service::effects_checksum`].
     checksum: Option<u32>,
+    code: Code,
+    /// This member serves, or is about to.
+    is_serving: bool,
+    fit: Fit,
+    /// The region and the events from before [`Service::move_in`].
+    unmoved: Option<(Option<[u8; 16]>, Events)>,
 }
 
 /// What the service shares with the tasks of a [`Handle`](super::Handle). These values may not be
@@ -41,6 +52,8 @@ pub(super) struct Hosted<P> {
 pub(super) struct Signals {
     pub(super) next_timer_ms: watch::Sender<Option<u64>>,
     pub(super) last_event: watch::Sender<u64>,
+    /// When the last key ends, in the pair's time.
+    pub(super) keys_end_ms: AtomicU64,
     /// The time that the timers of the present round have taken, or [`Self::UNDONE`].
     round_us: AtomicU64,
     oversight: Mutex<Oversight>,
@@ -62,12 +75,21 @@ impl Signals {
 
 impl<P: Program> Hosted<P> {
     pub(super) fn new(program: P, retention: Retention) -> Self {
+        let (edition, shape) = (program.edition(), program.shape());
+        Self::with_code(program, retention, Code { edition, shape })
+    }
+
+    fn with_code(program: P, retention: Retention, code: Code) -> Self {
         Self {
             program,
             retention,
             ledger: Ledger::default(),
             signals: Arc::default(),
             checksum: None,
+            code,
+            is_serving: false,
+            fit: Fit::default(),
+            unmoved: None,
         }
     }
 
@@ -180,7 +202,10 @@ impl<P: Program> Hosted<P> {
                 return self.follow_command(None, &timer.command, at);
             }
             Request::Postpone => self.ledger.timers.postpone_first(at.unix_ms),
-            Request::Handled { consumer, id } => self.ledger.events.note_handled(consumer, id),
+            Request::Handled { consumer, id } => {
+                let events = &mut self.ledger.events;
+                events.note_handled(consumer, events.ids.place_up_to(id));
+            }
             Request::Forget { consumer } => self.ledger.events.forget(consumer),
             Request::Read(_) | Request::NextTimer | Request::Timers => {}
         }
@@ -207,12 +232,13 @@ impl<P: Program> Hosted<P> {
 
     fn end_command(&mut self, key: Option<&str>, command: &[u8], reply: &[u8], at: Moment) {
         if let Some(name) = key {
-            self.ledger.keys.remember(Arc::new(Key {
+            self.ledger.keys.remember(Key {
                 name: name.into(),
                 command_hash: self.hash(command),
                 until_ms: at.unix_ms.saturating_add(whole_ms(self.retention.keys_kept_for)),
                 reply: reply.to_vec(),
-            }));
+            });
+            self.signal_keys();
         }
         let effects = self.program.take_effects();
         self.take_effect(effects, at);
@@ -263,7 +289,13 @@ impl<P: Program> Hosted<P> {
     fn signal(&self) {
         let next_timer_ms = self.ledger.timers.first().map(|timer| timer.due_ms);
         set(&self.signals.next_timer_ms, next_timer_ms);
-        set(&self.signals.last_event, self.ledger.events.last());
+        let events = &self.ledger.events;
+        set(&self.signals.last_event, events.ids.at(events.last()));
+    }
+
+    fn signal_keys(&self) {
+        let end_ms = self.ledger.keys.last_end_ms();
+        self.signals.keys_end_ms.store(end_ms, Ordering::Relaxed);
     }
 
     /// The reply that this key has got, if it is known.
@@ -306,8 +338,8 @@ impl<P: Program> Hosted<P> {
 
     fn read(&self, start: Start<'_>) -> Vec<u8> {
         let events = &self.ledger.events;
-        let after = match start {
-            Start::Id(id) => Some(id),
+        let place = match start {
+            Start::Id(id) => events.place_of(id),
             Start::Dropped => Some(events.dropped()),
             Start::Last => Some(events.last()),
             Start::Consumer(name) => events.position(name),
@@ -321,11 +353,15 @@ impl<P: Program> Hosted<P> {
             bytes += event.len();
             bytes - event.len() < PAGE.1
         };
-        let following = after.into_iter().flat_map(|id| events.after(id));
+        let following = place.into_iter().flat_map(|place| events.after(place));
         let found = Found {
-            dropped: events.dropped(),
-            last: events.last(),
-            after,
+            dropped: events.ids.at(events.dropped()),
+            last: events.ids.at(events.last()),
+            after: match start {
+                Start::Id(id) => Some(id),
+                _ => place.map(|place| events.ids.at(place)),
+            },
+            first: place.map(|place| events.ids.at(place + 1)),
             events: following
                 .take(most_events)
                 .take_while(has_room)
@@ -345,8 +381,11 @@ impl<P: Program> Hosted<P> {
         postcard::to_stdvec(&timers).expect("encoding into memory does not fail")
     }
 
-    fn restored(&mut self, ledger: Ledger) {
-        self.ledger = ledger;
+    fn restored(&mut self, ledger: Ledger, fit: Fit) {
+        (self.ledger, self.fit, self.unmoved) = (ledger, fit, None);
+        if self.is_serving {
+            self.ledger.codes.note(self.code);
+        }
         // Code with a longer history may have written it, and a new consumer would begin with that.
         self.ledger.events.trim(2 * self.retention.history_bytes());
         self.signal();
@@ -383,6 +422,46 @@ impl<P: Program> Service for Hosted<P> {
 
     fn step_down(&mut self) {
         *self.signals.oversight() = Oversight::default();
+        self.is_serving = false;
+    }
+
+    fn fit(&self) -> Fit {
+        self.fit.clone()
+    }
+
+    fn move_in(&mut self, home: Option<&Home>, at: Moment) -> bool {
+        let ledger = &mut self.ledger;
+        (self.is_serving, self.unmoved) = (true, None);
+        ledger.codes.note(self.code);
+        let Some(home) = home.filter(|home| ledger.region != Some(home.region.0)) else {
+            return false;
+        };
+        let before = ledger.region.replace(home.region.0);
+        self.unmoved = Some((before, ledger.events.clone()));
+        if before.map_or(home.is_copy, |id| home.predecessors.iter().all(|it| it.0 != id)) {
+            ledger
+                .events
+                .skip_to(at.unix_ms.saturating_mul(IDS_PER_MS).min(u64::MAX / 4));
+        }
+        true
+    }
+
+    fn move_back(&mut self) {
+        if let Some(unmoved) = self.unmoved.take() {
+            (self.ledger.region, self.ledger.events) = unmoved;
+        }
+    }
+
+    fn pass_time(&mut self, at: Moment, is_outage: bool) {
+        let longest_ms = if is_outage {
+            0
+        } else {
+            self.retention.longest_step_ms()
+        };
+        self.ledger.keys.pass_time(at.unix_ms, longest_ms);
+        self.signal_keys();
+        // A primary has begun, so the move is final.
+        self.unmoved.take_if(|_| is_outage);
     }
 
     fn follow(&mut self, request: &[u8], at: Moment) -> Result<Vec<u8>, RestoreError> {
@@ -499,14 +578,25 @@ impl<P: Program> Service for Hosted<P> {
     }
 
     fn restore(&mut self, mut snapshot: &[u8]) -> Result<(), RestoreError> {
-        let (ledger, _) = Ledger::read(&mut snapshot)?;
-        self.program.restore(snapshot).map(|()| self.restored(ledger))
+        let (mut ledger, _) = Ledger::read(&mut snapshot)?;
+        let is_foreign = !ledger.codes.is_last(self.code);
+        let mut fit = self.program.load(snapshot, is_foreign)?;
+        // Otherwise each member would draw the defaults of a command when its timer fires.
+        ledger.timers.replace_commands(|command| {
+            let (refitted, found) = self.program.refit(command, is_foreign)?;
+            fit.join(found);
+            Some(refitted)
+        });
+        fit.is_foreign = is_foreign;
+        fit.may_drop |= ledger.codes.is_earlier(self.code);
+        self.restored(ledger, fit);
+        Ok(())
     }
 
     fn restore_from(&mut self, snapshot: &mut dyn BufRead, bytes: u64) -> Result<(), RestoreError> {
         let (ledger, taken) = Ledger::read(snapshot)?;
         let program = self.program.restore_from(snapshot, bytes.saturating_sub(taken));
-        program.map(|()| self.restored(ledger))
+        program.map(|()| self.restored(ledger, Fit::default()))
     }
 
     fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
@@ -514,7 +604,11 @@ impl<P: Program> Service for Hosted<P> {
     }
 
     fn spare(&self) -> Option<Box<dyn Service>> {
-        Some(Box::new(Self::new(self.program.blank()?, self.retention)))
+        Some(Box::new(Self::with_code(
+            self.program.blank()?,
+            self.retention,
+            self.code,
+        )))
     }
 
     fn hosted(&self) -> Option<&dyn Service> {

@@ -1,14 +1,18 @@
 //! The callers' keys, each with the reply to its command.
+//!
+//! Keys expire by a clock that stands still during an outage, because no caller can repeat its
+//! command then.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_bytes::Bytes;
 
 /// About the memory that a key takes beside its name and its reply.
 const OVERHEAD_BYTES: usize = 128;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct Key {
     pub(super) name: Arc<str>,
     pub(super) command_hash: u64,
@@ -30,17 +34,61 @@ pub(super) struct Keys {
     by_end: VecDeque<Arc<Key>>,
     by_name: HashMap<Arc<str>, Arc<Key>>,
     bytes: usize,
+    /// How far the keys' clock is behind the pair's. The ends of the keys above are by the former.
+    paused_ms: u64,
+    /// The latest time of the pair that was passed on.
+    seen_ms: Option<u64>,
+}
+
+/// It is stored as a list of keys, whose ends are in the pair's time.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(super) struct SavedKeys {
+    keys: Vec<Arc<Key>>,
+    #[serde(skip)]
+    paused_ms: u64,
+}
+
+impl Serialize for SavedKeys {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(self.keys.iter().map(|key| {
+            let until_ms = key.until_ms.saturating_add(self.paused_ms);
+            (&key.name, key.command_hash, until_ms, Bytes::new(&key.reply))
+        }))
+    }
 }
 
 impl Keys {
+    /// The pair's time has reached `at_ms`. A step of more than `longest_ms` was an outage.
+    pub(super) fn pass_time(&mut self, at_ms: u64, longest_ms: u64) {
+        let seen_ms = self.seen_ms.get_or_insert(at_ms);
+        let step_ms = at_ms.saturating_sub(*seen_ms);
+        *seen_ms += step_ms;
+        if step_ms > longest_ms {
+            self.paused_ms += step_ms;
+        }
+    }
+
+    /// When the last key ends, in the pair's time. It is 0 without keys.
+    pub(super) fn last_end_ms(&self) -> u64 {
+        let last = self.by_end.back();
+        last.map_or(0, |key| key.until_ms.saturating_add(self.paused_ms))
+    }
+
     pub(super) fn find(&self, name: &str, at_ms: u64) -> Option<&Key> {
         self.by_name
             .get(name)
             .map(|key| &**key)
-            .filter(|key| at_ms < key.until_ms)
+            .filter(|key| self.clock_ms(at_ms) < key.until_ms)
     }
 
-    pub(super) fn remember(&mut self, key: Arc<Key>) {
+    /// Takes a key whose end is in the pair's time.
+    pub(super) fn remember(&mut self, key: Key) {
+        let until_ms = self.clock_ms(key.until_ms);
+        self.insert(Arc::new(Key { until_ms, ..key }));
+    }
+
+    fn insert(&mut self, key: Arc<Key>) {
         self.bytes += key.bytes();
         self.by_name.insert(Arc::clone(&key.name), Arc::clone(&key));
         let ends_first = |other: &Arc<Key>| other.until_ms <= key.until_ms;
@@ -53,6 +101,7 @@ impl Keys {
 
     /// Frees the room of keys that [`find`](Self::find) no longer returns.
     pub(super) fn expire(&mut self, at_ms: u64) {
+        let at_ms = self.clock_ms(at_ms);
         while let Some(key) = self.by_end.pop_front_if(|key| key.until_ms <= at_ms) {
             self.bytes -= key.bytes();
             // The name may have been used again.
@@ -73,21 +122,31 @@ impl Keys {
     /// Whether three quarters of the keys are still valid. An idle pair expires none.
     pub(super) fn are_mostly_valid(&self, at_ms: u64) -> bool {
         let key = self.by_end.get(self.by_end.len() / 4);
-        key.is_some_and(|key| at_ms < key.until_ms)
+        key.is_some_and(|key| self.clock_ms(at_ms) < key.until_ms)
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.by_end.is_empty()
     }
 
-    pub(super) fn freeze(&self) -> Vec<Arc<Key>> {
-        self.by_end.iter().cloned().collect()
+    pub(super) fn freeze(&self) -> SavedKeys {
+        SavedKeys {
+            keys: self.by_end.iter().cloned().collect(),
+            paused_ms: self.paused_ms,
+        }
     }
 
-    pub(super) fn restore(mut saved: Vec<Arc<Key>>) -> Self {
-        saved.sort_by_key(|key| key.until_ms);
-        let mut keys = Self::default();
-        saved.into_iter().for_each(|key| keys.remember(key));
-        keys
+    pub(super) fn restore(SavedKeys { mut keys, paused_ms }: SavedKeys) -> Self {
+        keys.sort_by_key(|key| key.until_ms);
+        let mut restored = Self {
+            paused_ms,
+            ..Self::default()
+        };
+        keys.into_iter().for_each(|key| restored.insert(key));
+        restored
+    }
+
+    fn clock_ms(&self, at_ms: u64) -> u64 {
+        at_ms.saturating_sub(self.paused_ms)
     }
 }

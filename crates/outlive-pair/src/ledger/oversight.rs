@@ -95,7 +95,7 @@ impl Oversight {
             progress.stalled = (waiting > 0).then(|| unchanged.unwrap_or((handled, at_ms)));
             let mut consumer = ConsumerView::default();
             (consumer.name, consumer.error) = (name.to_owned(), progress.error.clone());
-            (consumer.handled, consumer.waiting) = (handled, waiting);
+            (consumer.handled, consumer.waiting) = (ledger.events.ids.at(handled), waiting);
             consumer.stalled_unix_ms = progress.stalled.map(|(_, since_ms)| since_ms);
             view.consumers.push(consumer);
         }

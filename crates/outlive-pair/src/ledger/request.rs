@@ -54,6 +54,8 @@ pub(super) struct Found {
     pub(super) last: u64,
     /// The id of the [`Start`]. `None` for a consumer that is not known.
     pub(super) after: Option<u64>,
+    /// The id of the first of the events. `None` if no reader can go on behind `after`.
+    pub(super) first: Option<u64>,
     pub(super) events: Vec<ByteBuf>,
 }
 

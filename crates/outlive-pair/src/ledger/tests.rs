@@ -90,6 +90,10 @@ struct Two {
     backup: Replica<Hosted<Script>>,
 }
 
+pub(crate) fn replica_of(program: impl Program) -> Replica<impl Service> {
+    Replica::new(Hosted::new(program, Retention::DEFAULT), ReplyBounds::default())
+}
+
 fn replica(script: Script) -> Replica<Hosted<Script>> {
     replica_with(script, SMALL)
 }
@@ -213,6 +217,124 @@ fn a_key_gives_its_first_reply_for_exactly_its_time() {
     assert_eq!(two.once("k", "other"), Ok(vec![2]));
     two.take_over();
     assert_eq!(two.once("k", "other"), Ok(vec![2]));
+}
+
+#[test]
+fn an_outage_does_not_use_up_the_time_of_a_key() {
+    // The next primary begins after a short time, or the present one has stood still for long.
+    for (outage_ms, has_successor) in [(5000, true), (4_200_000, false)] {
+        let mut two = Two::new();
+        two.once("k", "").unwrap();
+        two.reach(601);
+        two.send("").unwrap();
+        if has_successor {
+            for member in [&mut two.primary, &mut two.backup] {
+                member.begin(601 + outage_ms, 2, ReplyBounds::default());
+            }
+        }
+        two.reach(601 + outage_ms);
+        two.send("").unwrap();
+        assert_eq!(two.once("k", ""), Ok(vec![1]));
+        two.take_over();
+        two.reach(1000 + outage_ms);
+        assert_eq!(two.once("k", ""), Ok(vec![1]));
+        two.reach(1001 + outage_ms);
+        assert_eq!(two.once("k", ""), Ok(vec![4]));
+    }
+}
+
+fn home(region: u8, predecessors: &[u8], is_copy: bool) -> Home {
+    Home {
+        region: RegionId([region; 16]),
+        predecessors: predecessors.iter().map(|it| RegionId([*it; 16])).collect(),
+        is_copy,
+    }
+}
+
+impl Two {
+    fn move_in(&mut self, home: &Home, at_ms: u64) {
+        self.backup.move_in(Some(home), at_ms);
+        self.take_over();
+    }
+
+    /// The id of the first event of the page that begins there, and all of its events.
+    fn read(&mut self, start: Start<'_>) -> Option<(u64, String)> {
+        let found: Found = postcard::from_bytes(&self.send(Request::Read(start).encode()).unwrap()).unwrap();
+        Some((
+            found.first?,
+            found
+                .events
+                .iter()
+                .map(|it| String::from_utf8_lossy(it))
+                .collect(),
+        ))
+    }
+}
+
+#[test]
+fn after_a_restore_old_events_keep_their_ids_and_no_lost_id_is_given_out_again() {
+    let mut two = Two::new();
+    two.move_in(&home(1, &[], false), 1);
+    two.handled(0);
+    two.send("emit a").unwrap();
+    two.send("emit b").unwrap();
+    two.handled(1);
+    two.move_in(&home(2, &[], true), 5);
+    two.move_in(&home(3, &[], true), 7);
+    two.send("emit c").unwrap();
+    two.move_in(&home(4, &[], false), 9);
+    two.send("emit d").unwrap();
+    for (start, expected) in [
+        (Start::Consumer("c"), Some((2, "b"))),
+        (Start::Id(2), Some((7001, "c"))),
+        (Start::Id(7001), Some((9001, "d"))),
+        (Start::Id(9001), Some((9002, ""))),
+    ] {
+        assert_eq!(two.read(start), expected.map(|(id, events)| (id, events.into())));
+    }
+    for lost in [3, 5000, 5001, 7000, 7002, 8999, 9000, 9002] {
+        assert_eq!(two.read(Start::Id(lost)), None, "{lost}");
+    }
+    two.handled(5001);
+    assert_eq!(
+        (two.view().consumers[0].handled, two.view().consumers[0].waiting),
+        (2, 2)
+    );
+}
+
+#[test]
+fn ids_skip_only_if_the_state_is_not_known_to_be_whole() {
+    for (first, next, id) in [
+        (Some(home(1, &[], false)), home(1, &[], false), 1),
+        (Some(home(1, &[], false)), home(3, &[2, 1], false), 1),
+        (Some(home(1, &[], false)), home(3, &[2], false), 5001),
+        (None, home(1, &[], false), 1),
+        (None, home(1, &[], true), 5001),
+    ] {
+        let mut two = Two::new();
+        first.iter().for_each(|first| two.move_in(first, 1));
+        two.move_in(&next, 5);
+        two.send("emit a").unwrap();
+        assert_eq!(two.read(Start::Dropped), Some((id, "a".into())), "{next:?}");
+    }
+    let mut unsaved = Two::new();
+    unsaved.primary.move_in(Some(&home(1, &[], true)), 5);
+    unsaved.primary.move_back();
+    assert_eq!(unsaved.read(Start::Dropped), Some((1, String::new())));
+}
+
+#[test]
+fn the_annex_follows_a_ledger_that_is_valid_without_it() {
+    let mut two = Two::new();
+    two.handled(0);
+    two.send("emit e").unwrap();
+    two.move_in(&home(7, &[], true), 1);
+    let snapshot = two.primary.service().snapshot();
+    let (keys_and_timers, events) = ([0, 0], [0xe7, 7, 1, 1, b'e', 1, 1, b'c', 0xe7, 7]);
+    let code = postcard::to_stdvec(&(Script::default().edition(), Script::default().shape())).unwrap();
+    let (region, ids) = ([&[1][..], &[7; 16]].concat(), [1, 0xe8, 7, 0xe7, 7]);
+    let ledger = [&keys_and_timers[..], &events, &region, &[1], &code, &ids].concat();
+    assert_eq!(snapshot[HEAD_BYTES..snapshot.len() - 2], ledger);
 }
 
 #[test]

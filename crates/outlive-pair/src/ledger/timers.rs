@@ -65,6 +65,15 @@ impl Timers {
         }
     }
 
+    /// Gives each timer the command that `replacement` returns for its present one, if any.
+    pub(super) fn replace_commands(&mut self, mut replacement: impl FnMut(&[u8]) -> Option<Vec<u8>>) {
+        for timer in self.queue.values_mut() {
+            if let Some(command) = replacement(&timer.command) {
+                Arc::make_mut(timer).command = command;
+            }
+        }
+    }
+
     /// The timer that fires next.
     pub(super) fn first(&self) -> Option<&Arc<Timer>> {
         self.queue.values().next()

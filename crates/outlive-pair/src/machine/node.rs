@@ -7,6 +7,7 @@ use crate::deploy::trial::Urgency;
 use crate::frozen::FrozenReplica;
 use crate::guard::guard;
 use crate::lead::NEWEST_LEVEL;
+use crate::ledger::Home;
 use crate::output::Answer;
 use crate::replica::Replica;
 use crate::tenure::MAX_BEGINNINGS;
@@ -45,6 +46,9 @@ pub(crate) use room::longest_request;
 /// the service is down meanwhile. The longest is bounded so that a returning unit is found within a
 /// second.
 const RETRY_MS: (u64, u64) = (20, 1000);
+
+/// The format level from which all typed states are stored exactly.
+const EXACT_LEVEL: u32 = 5;
 
 /// Wait after a takeover before the state is measured.
 const MEASURE_AFTER_MS: u64 = 1000;
@@ -97,6 +101,8 @@ pub struct Node<S> {
     wants_leases: bool,
     /// The site's format level, as the driver has last heard it.
     pub(crate) format_level: u32,
+    /// The region, once the driver has opened it for a typed state.
+    pub(crate) home: Option<Home>,
     replica: Replica<S>,
     pair_clock: PairClock,
     role: Role,
@@ -152,6 +158,7 @@ impl<S: Service> Node<S> {
             long_request_bytes: 0,
             wants_leases: false,
             format_level: NEWEST_LEVEL,
+            home: None,
             state_bytes: 0,
             accepted_replay: None,
             snapshot_failure: None,
@@ -344,6 +351,7 @@ impl<S: Service> Node<S> {
                 ms: self.retry_at_ms - now.mono_ms,
             }],
             Role::Primary => self.serve_on(now),
+            Role::TakingOver if self.leading.awaits_room => self.begin_without_room(now),
             Role::TakingOver => self.begin_deferred(now),
             _ => vec![],
         }
@@ -383,6 +391,9 @@ impl<S: Service> Node<S> {
         self.retry_ms = RETRY_MS.0;
         self.aside = self.dropped_state();
         self.replica.adopt_level(self.format_level);
+        // Below that level, a snapshot in Python may change values, so none is saved for this.
+        let home = self.home.as_ref().filter(|_| self.format_level >= EXACT_LEVEL);
+        self.replica.move_in(home, now.unix_ms);
         if ahead || !self.room.takes(batch::set_bound_bytes(0), Purpose::Beginning) {
             return self.save_first(now, ahead);
         }

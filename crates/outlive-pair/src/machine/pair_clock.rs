@@ -11,9 +11,9 @@
 //! An idle pair journals nothing. Its backup goes by the earlier of its own clock and the one in
 //! the primary's heartbeats, also across jumps, so that nothing expires early.
 //!
-//! No member can tell a wrong jump of its host's clock from a correction, so the pair's time follows
-//! neither. One case is left to NTP: a member that reads a region without having followed its
-//! primary has only its host's clock.
+//! No member can tell a wrong jump of its host's clock from a correction, so the pair's time
+//! follows neither. One case is left to NTP: a member that reads a region without having followed
+//! its primary has only its host's clock.
 
 use super::event::Clock;
 

@@ -65,8 +65,8 @@ pub(super) struct Core<S> {
     pub(super) format_level: FormatLevel,
     /// Largest snapshot of the region, as this member last read it as a backup.
     backup_max_snapshot: u64,
-    /// The log has said that the pair's time is far from the host's, or a test has moved it.
-    is_offset_known: bool,
+    /// How far the pair's time was ahead of the host's when this primary last published it.
+    ahead_ms: Option<i128>,
     pub(super) tick_at: Option<Instant>,
     /// The takeover in progress: its certificate, and when it began.
     pub(super) taking_over: Option<(Certificate, Instant)>,
@@ -158,7 +158,7 @@ impl<S: Service> Core<S> {
             clients: None,
             link: Link::None,
             epoch: 0,
-            is_offset_known: false,
+            ahead_ms: None,
             tick_at: None,
             taking_over: None,
             standing: Standing::default(),
@@ -405,7 +405,7 @@ impl<S: Service> Core<S> {
             }
             Input::SkipTo(at_ms, _done) => {
                 self.node.skip_to(self.clock(), at_ms);
-                self.is_offset_known = true;
+                self.ahead_ms = None;
                 self.publish_service();
             }
             Input::Leave => self.feed(Event::LeaveAsked),

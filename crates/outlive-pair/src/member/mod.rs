@@ -14,6 +14,7 @@ mod exit;
 mod flights;
 mod format_level;
 mod growth;
+mod home;
 mod loading;
 mod lull;
 mod opening;

@@ -72,6 +72,9 @@ impl<S: Service> Core<S> {
         if let Err(event) = self.check_found(&found, &orders) {
             return vec![event];
         }
+        if let Err(error) = self.learn_home(&mut backup) {
+            return vec![region::open_failed(&error)];
+        }
         match self.read_behind_own_sets(&mut backup, &orders) {
             Ok(Some(sets)) => return vec![self.follow_with_state(backup, sets)],
             Ok(None) => {}
@@ -244,6 +247,7 @@ impl<S: Service> Core<S> {
             self.growth.make_room(&primary, self.node.state_bytes());
         }
         let (generation, journal) = (primary.generation(), journal(&primary));
+        self.write_home_to(primary.region());
         self.own(primary);
         Event::OpenedBehind { generation, journal }
     }
@@ -256,6 +260,7 @@ impl<S: Service> Core<S> {
         contents: Contents,
     ) -> Result<Event, LoadError> {
         let (generation, journal) = (primary.generation(), journal(&primary));
+        self.learn_home(&mut reader)?;
         let event = match contents {
             Contents::Read(sets) => {
                 self.has_read(&sets);

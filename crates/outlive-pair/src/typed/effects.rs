@@ -73,7 +73,7 @@ pub trait Emits: State {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Event<E> {
-    /// Counted from 1 without gaps, and the same at every primary.
+    /// Counted from 1, and the same at every primary. Ids skip ahead after a restore.
     pub id: u64,
     /// What the command has emitted.
     pub data: E,

@@ -18,13 +18,12 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::State;
+use super::fidelity::{self, CHANGED, has_changed};
+use super::watched;
+use crate::ledger::Fit;
 
 /// Version of the header before the value.
 const FORMAT: u8 = 1;
-
-/// What is wrong with a value that is not equal to the one that is read.
-pub(crate) const CHANGED: &str = "would come back changed: avoid `Some(None)`, untagged variants of the same \
-    shape, and skipped fields that differ from their defaults, unless `PartialEq` ignores them";
 
 /// Kind of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,14 +133,11 @@ pub(super) fn encode<S: State, T: PartialEq + Serialize + DeserializeOwned>(
     check::<S, T>(part.what(), value, &read::<S, T>(part, &body)?).map(|()| body)
 }
 
-/// Whether a value has changed on its way. One with a NaN is not even equal to itself, so `==`
-/// cannot tell.
-#[allow(clippy::eq_op, reason = "`PartialEq` need not be reflexive")]
-pub(super) fn has_changed<T: PartialEq>(value: &T, read: &T) -> bool {
-    value != read && (value == value || read == read)
-}
-
-fn check<S: State, T: PartialEq>(what: &'static str, value: &T, read: &T) -> Result<(), FormatError> {
+fn check<S: State, T: PartialEq + Serialize + DeserializeOwned>(
+    what: &'static str,
+    value: &T,
+    read: &T,
+) -> Result<(), FormatError> {
     if !has_changed(value, read) {
         return Ok(());
     }
@@ -154,23 +150,45 @@ fn check<S: State, T: PartialEq>(what: &'static str, value: &T, read: &T) -> Res
 
 /// Reads what [`write`] wrote.
 pub(super) fn read<S: State, T: DeserializeOwned>(part: Part, bytes: &[u8]) -> Result<T, FormatError> {
-    let name = S::name();
-    if !is(part, bytes) {
-        return Err(FormatError::Foreign { name });
-    }
-    let mut from = Deserializer::from_read_ref(&bytes[2..]);
-    let (found, version) =
-        <(&str, u32)>::deserialize(&mut from).map_err(|_| FormatError::Foreign { name })?;
-    check_header::<S>(found, version)?;
-    T::deserialize(&mut from).map_err(|error| unreadable(name, part.what(), &error))
+    let value = rmp_serde::from_slice(behind_header::<S>(part, bytes)?);
+    value.map_err(|error| unreadable(S::name(), part.what(), &error))
+}
+
+fn behind_header<S: State>(part: Part, bytes: &[u8]) -> Result<&[u8], FormatError> {
+    let foreign = || FormatError::Foreign { name: S::name() };
+    let mut rest = bytes.strip_prefix(&[FORMAT, part as u8]).ok_or_else(foreign)?;
+    let (found, version): (String, u32) = rmp_serde::from_read(&mut rest).map_err(|_| foreign())?;
+    check_header::<S>(&found, version).map(|()| rest)
+}
+
+/// As [`read`], for a value that other code may have written. It tells what the types have dropped.
+pub(super) fn read_foreign<S: State, T: Serialize + DeserializeOwned>(
+    part: Part,
+    bytes: &[u8],
+) -> Result<(T, Fit), FormatError> {
+    let stored = behind_header::<S>(part, bytes)?;
+    let (value, seen) = watched::read(stored).map_err(|error| unreadable(S::name(), part.what(), &error))?;
+    let dropped = fidelity::dropped(stored, &value, seen);
+    Ok((
+        value,
+        Fit {
+            dropped,
+            ..Fit::default()
+        },
+    ))
+}
+
+/// Whether the header names an earlier version.
+pub(super) fn is_earlier<S: State>(bytes: &[u8]) -> bool {
+    let header = bytes.get(2..).map(rmp_serde::from_slice::<(&str, u32)>);
+    matches!(header, Some(Ok((_, version))) if version < S::VERSION)
 }
 
 /// As [`read`], for a state. One of an earlier version is converted.
 pub(super) fn read_whole_state<S: State>(bytes: &[u8]) -> Result<S, FormatError> {
-    let header = bytes.get(2..).map(rmp_serde::from_slice::<(&str, u32)>);
-    match header {
-        Some(Ok((_, version))) if version < S::VERSION => read_state(bytes),
-        _ => read::<S, S>(Part::State, bytes),
+    match is_earlier::<S>(bytes) {
+        true => read_state(bytes),
+        false => read::<S, S>(Part::State, bytes),
     }
 }
 

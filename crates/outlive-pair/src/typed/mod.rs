@@ -15,7 +15,8 @@
 //! Data is stored as MessagePack with the names of fields and variants, so their order does not
 //! matter and new ones can be added between two versions of a program:
 //!
-//! 1. Give each new field `#[serde(default)]`. Older data without the field gets the default.
+//! 1. Give each new field `#[serde(default)]`. Older data without the field gets the default, which
+//!    may be random.
 //! 2. Upgrade the backup first: stop it, and start the new program in its place.
 //! 3. Switch over (`outlive switchover`), so that the new program serves.
 //! 4. Upgrade the other member.
@@ -26,15 +27,19 @@
 //! You go back in the same way, also after commands that the old program does not know. It drops
 //! fields that it does not know. `outlive status` names them, and the state from before is set
 //! aside in another region. To forbid such a rollback, raise [`State::VERSION`] with the change:
-//! an old program then stops with a message instead of continuing from newer data. With a new
-//! version, [`State::from_previous`] can also convert a state whose types have changed in any way.
+//! an old program then stops with a message instead of continuing from newer data.
+//!
+//! Any other program that lacks a stored field does not serve, unless it has a higher version. Its
+//! [`State::from_previous`] can then convert a state whose types have changed in any way.
 
 mod client;
 mod effects;
 mod events;
+mod fidelity;
 mod format;
 mod pair;
 mod service;
+mod watched;
 
 use std::any;
 use std::time::Duration;
@@ -47,7 +52,7 @@ use crate::ledger::Retention;
 
 pub use self::client::{Elsewhere, PairClient};
 pub use self::effects::{Effects, Emits, Event};
-pub(crate) use self::format::CHANGED;
+pub(crate) use self::fidelity::CHANGED;
 pub use self::format::{FormatError, Previous};
 pub use self::pair::{JoinError, Pair, PairError};
 
@@ -68,7 +73,8 @@ pub trait State: Clone + Default + PartialEq + Serialize + DeserializeOwned + Se
     /// Version of these types. A program refuses data of a higher version than its own.
     const VERSION: u32 = 1;
 
-    /// How long the pair remembers a [key](Pair::submit_once). The default is an hour.
+    /// How long the pair remembers a [key](Pair::submit_once), not counting outages. The default is
+    /// an hour.
     const KEYS_KEPT_FOR: Duration = Retention::DEFAULT.keys_kept_for;
 
     /// Room for the keys with their replies, each counted with 128 further bytes. While it is used

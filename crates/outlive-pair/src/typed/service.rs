@@ -6,8 +6,9 @@ use std::sync::Arc;
 use tracing::error;
 
 use super::format::{self, FormatError, Part};
-use super::{Effects, State};
-use crate::ledger::{Effect, Program};
+use super::{Effects, State, fidelity};
+use crate::deploy::state_hash::snapshots_match;
+use crate::ledger::{Effect, Fit, Program};
 use crate::{Frozen, Journalled, Led, Moment, RestoreError, Service, Turn, Weight};
 
 /// Buffer size for snapshots, because serde writes and reads single fields.
@@ -50,6 +51,27 @@ impl<S: State> Program for Typed<S> {
 
     fn can_read(&self, command: &[u8]) -> bool {
         format::read::<S, S::Command>(Part::Command, command).is_ok()
+    }
+
+    fn load(&mut self, snapshot: &[u8], is_foreign: bool) -> Result<Fit, RestoreError> {
+        let may_drop = format::is_earlier::<S>(snapshot);
+        if may_drop || !is_foreign || snapshot.is_empty() {
+            return self.restore(snapshot).map(|()| Fit {
+                may_drop,
+                ..Fit::default()
+            });
+        }
+        let (state, fit) = format::read_foreign::<S, S>(Part::State, snapshot).map_err(RestoreError::new)?;
+        self.state = Arc::new(state);
+        Ok(fit)
+    }
+
+    fn refit(&self, stored: &[u8], is_foreign: bool) -> Option<(Vec<u8>, Fit)> {
+        let read = is_foreign.then(|| format::read_foreign::<S, S::Command>(Part::Command, stored));
+        let (command, mut fit) = read?.ok()?;
+        let refitted = format::encode::<S, _>(Part::Command, &command).ok()?;
+        fit.is_changed = !snapshots_match(self, stored, &refitted);
+        fit.is_changed.then_some((refitted, fit))
     }
 
     fn blank(&self) -> Option<Self> {
@@ -99,7 +121,7 @@ impl<S: State> Service for Typed<S> {
 
     fn differs_from_original(&self) -> bool {
         let original = self.original.as_deref();
-        original.is_some_and(|it| format::has_changed(it, &*self.state))
+        original.is_some_and(|it| fidelity::has_changed(it, &*self.state))
     }
 
     fn payload<'a>(&self, snapshot: &'a [u8]) -> &'a [u8] {
@@ -181,6 +203,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
+    use crate::batch::{Body, Entry};
 
     const NOW: Moment = Moment { unix_ms: 7 };
 
@@ -284,6 +307,36 @@ mod tests {
         let mut back = Typed::<Book>::default();
         back.restore(&new.snapshot()).expect("a newer snapshot");
         assert_eq!(back.state, old.state);
+    }
+
+    #[test]
+    fn a_state_of_any_size_is_tried() {
+        #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+        struct Archive(String, Option<Option<u8>>);
+
+        impl State for Archive {
+            type Command = usize;
+            type Query = ();
+            type Reply = ();
+
+            fn apply(&mut self, bytes: usize, _at: Moment) {
+                match bytes {
+                    0 => self.1 = Some(None),
+                    _ => self.0 = "x".repeat(bytes),
+                }
+            }
+
+            fn query(&self, (): (), _at: Moment) {}
+        }
+
+        let mut replica = crate::ledger::replica_of(Typed::<Archive>::default());
+        for (bytes, is_exact) in [(65 << 20, true), (0, false)] {
+            let command = format::encode::<Archive, usize>(Part::Command, &bytes).unwrap();
+            replica.carry_out(&Entry::Plain(Body(&command)));
+            replica.basis.saved(65 << 20);
+            let measured = replica.freeze().expect("it can").measure();
+            assert_eq!(measured.is_ok(), is_exact, "{:?}", measured.err());
+        }
     }
 
     #[test]

@@ -114,6 +114,39 @@ async fn concurrent_and_cancelled_calls_get_their_own_replies() {
     assert_eq!(totals, Vec::from_iter(1..=2000));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_primary_commits_its_time_until_the_last_key_has_ended() {
+    #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+    struct Brief(u64);
+
+    impl State for Brief {
+        type Command = ();
+        type Query = ();
+        type Reply = u64;
+
+        const KEYS_KEPT_FOR: Duration = Duration::from_millis(500);
+
+        fn apply(&mut self, (): (), _: Moment) -> u64 {
+            self.0 += 1;
+            self.0
+        }
+
+        fn query(&self, (): (), _: Moment) -> u64 {
+            self.0
+        }
+    }
+
+    let mut brief = Rehearsal::<Brief>::start().await;
+    assert_eq!(brief.pair().submit_once("k", ()).await, Ok(1));
+    let member = brief.pair().handle().member();
+    let (end_ms, metrics) = (member.now_ms() + 500, || member.metrics());
+    eventually(|| (member.now_ms() > end_ms).then_some(())).await;
+    eventually(|| (metrics().requests > 2).then_some(())).await;
+    brief.pair().timers().await.expect("it follows the commit");
+    brief.kill().await;
+    assert_eq!(brief.pair().submit_once("k", ()).await, Ok(2));
+}
+
 #[tokio::test]
 async fn keys_timers_and_events_survive_kills_and_deploys() {
     let mut till = Rehearsal::<Till>::start().await;

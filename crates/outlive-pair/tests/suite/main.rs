@@ -7,6 +7,7 @@ mod box_office;
 mod crash_loop;
 mod deep_stacks;
 mod fenced;
+mod generated_histories;
 mod generated_values;
 mod keys_timers_events;
 mod large_handovers;

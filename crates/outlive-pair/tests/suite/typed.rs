@@ -1,7 +1,10 @@
 //! Typed services: two versions of one program, and data of other programs.
 
+use std::time::Duration;
+
 use outlive::{RegionSpec, Session};
 use outlive_pair::{CallError, JoinError, Pair, PairError, Request, Role, SessionId, State};
+use outlive_testing::Rehearsal;
 
 use crate::support::{Server, config, eventually, number, outside, settled, within};
 
@@ -175,6 +178,26 @@ async fn both_members_are_upgraded_one_after_the_other_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_that_would_lose_a_field_is_announced_and_leaves_the_old_code_serving() {
+    let server = Server::start();
+    let whole: Pair<Compatible> = joined(&server, "a:1", Role::Primary).await;
+    let stock = within(whole.submit(new::Command::Add { price: 3, pieces: 2 })).await;
+    let short: Pair<old::Stock> = joined(&server, "b:2", Role::Backup).await;
+    let (operator, loss) = (server.session(), r#"would drop the field "value""#);
+    eventually(|| {
+        let pair = outside(|| operator.status()).ok()?.pairs.pop()?;
+        pair.members.iter().find(|it| it.warning.contains(loss)).map(drop)
+    })
+    .await;
+    // The result depends on whether the successor has stopped by then.
+    let _ = within(whole.switchover()).await;
+    let stopped = within(short.wait_until(|_| false)).await.stopped;
+    assert!(stopped.is_some_and(|why| why.contains(loss) && why.contains("VERSION")));
+    within(whole.wait_until(|view| view.role == Role::Primary)).await;
+    assert_eq!(within(whole.query(())).await, stock);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_old_program_does_not_go_on_from_newer_data_that_forbids_it() {
     let server = Server::start();
     let old_a: Pair<old::Stock> = joined(&server, "a:1", Role::Primary).await;
@@ -270,4 +293,85 @@ async fn a_backup_names_the_primary() {
     assert_eq!((refused.is_retryable(), refused.primary()), (true, Some("a:1")));
     let primary = Some("a:1".to_owned());
     assert_eq!(refused, PairError::Call(CallError::NotPrimary { primary }));
+}
+
+/// A program whose commands and entries get a token in its next version.
+mod tokens {
+    use std::hash::{BuildHasher, RandomState};
+    use std::time::Duration;
+
+    use outlive_pair::{Effects, Moment, State};
+    use serde::{Deserialize, Serialize};
+
+    #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+    pub(super) struct Old {}
+
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+    pub(super) struct New {
+        #[serde(default = "random")]
+        pub(super) token: u64,
+    }
+
+    fn random() -> u64 {
+        RandomState::new().hash_one(0) | 1 << 63
+    }
+
+    #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+    pub(super) struct Shop<T>(Vec<T>);
+
+    impl<T: Clone + Default + PartialEq + Serialize + for<'a> Deserialize<'a> + Send + Sync + 'static> State
+        for Shop<T>
+    {
+        /// Adds so many entries, now or in an hour.
+        type Command = (T, usize, bool);
+        type Query = ();
+        type Reply = Option<T>;
+
+        fn apply_with(
+            &mut self,
+            (entry, count, is_later): Self::Command,
+            _: Moment,
+            effects: &mut Effects<Self>,
+        ) -> Option<T> {
+            match is_later {
+                true => effects.schedule("add", Duration::from_secs(3600), (entry, count, false)),
+                false => self.0.extend(vec![entry; count]),
+            }
+            None
+        }
+
+        fn query(&self, (): (), _: Moment) -> Option<T> {
+            self.0.last().cloned()
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_default_of_a_new_field_in_a_timer_is_drawn_once() {
+    use tokens::{New, Old, Shop};
+    let mut old = Rehearsal::<Shop<Old>>::start().await;
+    old.call((Old {}, 1, true)).await;
+    let mut new = old.deploy::<Shop<New>>().await;
+    new.advance(Duration::from_secs(3600)).await;
+    let entry = new.query(()).await.expect("the timer has fired");
+    new.kill().await;
+    assert_eq!(new.query(()).await, Some(entry));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_that_its_new_fields_make_too_large_is_saved_before_it_is_served() {
+    use tokens::{New, Old, Shop};
+    let server = Server::start();
+    let old: Pair<Shop<Old>> = joined(&server, "a:1", Role::Primary).await;
+    within(old.submit((Old {}, 80_000, false)))
+        .await
+        .expect("carried out");
+    within(old.leave()).await;
+    let new: Pair<Shop<New>> = joined(&server, "b:2", Role::Primary).await;
+    assert_eq!(new.metrics().snapshots, 1);
+    let entry = within(new.query(())).await.expect("a reply");
+    new.handle().member().crash().await;
+    let next: Pair<Shop<New>> = join(&server, "a:1").await.expect("it can serve");
+    within(next.wait_until(|view| view.role == Role::Primary)).await;
+    assert_eq!(within(next.query(())).await, Ok(entry));
 }

@@ -13,6 +13,9 @@ use crate::guard::guard;
 
 use super::{Aside, Cause, Clock, Effect, Node, Transfer};
 
+const DROP_ADVICE: &str = "If that is meant, raise the state's VERSION, and let `from_previous` keep the \
+    values of a field that has a new name";
+
 /// How a member comes to serve or store a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entrance {
@@ -39,6 +42,9 @@ impl<S: Service> Node<S> {
     /// What is wrong, if this member's state has diverged.
     pub(crate) fn divergence(&self) -> Option<String> {
         let (cause, replay) = (self.cause()?, self.replica.replay());
+        if self.would_drop() {
+            return Some(format!("{cause}, so it will not take over. {DROP_ADVICE}"));
+        }
         let advice = if replay.is_alike() {
             "The service declares that its editions replay alike, so a switchover would fail too"
         } else if replay.is_foreign() {
@@ -51,10 +57,15 @@ impl<S: Service> Node<S> {
         ))
     }
 
+    /// Whether its code would lose a field, and neither its version nor a rollback explains that.
+    pub(crate) fn would_drop(&self) -> bool {
+        matches!(self.replica.replay().divergence(), Some(Divergence::Drops(_)))
+    }
+
     fn cause(&self) -> Option<String> {
         let replay = self.replica.replay();
         let cause = replay.divergence()?;
-        Some(match replay.is_foreign() {
+        Some(match replay.is_foreign() && !self.would_drop() {
             true => format!("other code has written the journal, and {cause}"),
             false => cause.to_string(),
         })
@@ -90,7 +101,7 @@ impl<S: Service> Node<S> {
         self.replica.has_diverged() && !self.is_accepted()
     }
 
-    fn is_accepted(&self) -> bool {
+    pub(super) fn is_accepted(&self) -> bool {
         self.accepted_replay == Some(self.replica.at_ms())
     }
 
@@ -154,6 +165,15 @@ impl<S: Service> Node<S> {
     }
 
     fn stop_diverged(&mut self, effect: Effect) -> Vec<Effect> {
+        if self.would_drop() {
+            let why = format!(
+                "{}, so this member does not serve. {DROP_ADVICE}. To give the values up without a new version, \
+                 stop the other members and start this one with {ACCEPT_REPLAY}={}",
+                self.cause().unwrap_or_default(),
+                self.replica.at_ms()
+            );
+            return self.stop(why, vec![effect]);
+        }
         let advice = match self.replica.replay().divergence() {
             Some(Divergence::Omitted) => "To get them back, stop the other members and",
             _ => {

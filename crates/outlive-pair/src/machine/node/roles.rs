@@ -33,6 +33,8 @@ pub(super) struct Leading {
     pub(super) fingerprinted_ms: u64,
     /// Serving begins when the snapshot in progress is saved.
     pub(super) begin_after_save: bool,
+    /// That snapshot is too large, and the driver may grow the region until the next tick.
+    pub(super) awaits_room: bool,
     pub(super) deferred: Option<Deferred>,
 }
 

@@ -2,6 +2,7 @@
 //! the state is too large for a snapshot, requests that add to it are refused.
 
 use crate::batch::{self, Record};
+use crate::config::ACCEPT_REPLAY;
 use crate::replica::Admission;
 use crate::{CallError, Service};
 
@@ -99,6 +100,8 @@ impl<S: Service> Node<S> {
 
     /// Carries out the waiting calls that a full pair still accepts, and refuses the others.
     fn work_when_full(&mut self, now: Clock) -> Vec<Effect> {
+        // The journal may have no room for the time, but this is no outage.
+        self.replica.pass_time(now.unix_ms);
         let mut effects = Vec::new();
         effects.extend(self.refuse_unless(|admission| admission != Admission::Refused));
         while self.has_work() {
@@ -312,7 +315,8 @@ impl<S: Service> Node<S> {
 
     /// Whether the state is too large for a snapshot, and none is under way.
     pub(crate) fn waits_for_room(&self) -> bool {
-        self.role == Role::Primary && matches!(self.leading.saving, Saving::Outgrown { measuring: false, .. })
+        (self.role == Role::Primary || self.leading.awaits_room)
+            && matches!(self.leading.saving, Saving::Outgrown { measuring: false, .. })
     }
 
     /// The region has grown for a state of `bytes`, which was too large for a snapshot.
@@ -320,12 +324,15 @@ impl<S: Service> Node<S> {
         (self.state_bytes, self.leading.size_is_old_until_ms) = (bytes, None);
         self.leading.saving = Saving::Idle;
         self.room.told(journal);
+        let unix_ms = self.pair_clock.now(host, self.serves());
+        let now = Clock { unix_ms, ..host };
+        if std::mem::take(&mut self.leading.awaits_room) {
+            return self.save_replayed(now, Urgency::Needed);
+        }
         if self.role != Role::Primary {
             let is_due = matches!(self.leading.handover, Handover::Waiting | Handover::Saving);
             return if is_due { self.save_final() } else { vec![] };
         }
-        let unix_ms = self.pair_clock.now(host, true);
-        let now = Clock { unix_ms, ..host };
         let mut effects = self.save(now, Urgency::Needed);
         effects.extend(self.work(now));
         effects
@@ -420,16 +427,42 @@ impl<S: Service> Node<S> {
         self.snapshot_failure.as_deref()
     }
 
-    /// Begins to serve a state that another replay might not give. Saves it first, unless the
-    /// region has to grow for that.
+    /// Begins to serve a state that another replay might not give, and saves it first. If the
+    /// region has to grow for that, only a typed state waits.
     pub(super) fn save_replayed(&mut self, now: Clock, urgency: Urgency) -> Vec<Effect> {
         let mut effects = self.save_whole(now, urgency);
         if self.leading.saving == Saving::UnderWay {
             (self.role, self.leading.begin_after_save) = (Role::TakingOver, true);
+        } else if self.is_outgrown() && self.replica.is_typed() && self.replica.basis.is_outdated {
+            (self.role, self.leading.awaits_room) = (Role::TakingOver, true);
+            return vec![Effect::Rest { ms: 0 }];
         } else {
-            effects.extend(self.begin(now, false));
+            effects.extend(self.begin_unsaved(now));
         }
         effects
+    }
+
+    /// The region has not grown for the snapshot with which this member was to begin.
+    pub(super) fn begin_without_room(&mut self, now: Clock) -> Vec<Effect> {
+        self.leading.awaits_room = false;
+        [vec![self.outgrow()], self.begin_unsaved(now)].concat()
+    }
+
+    fn begin_unsaved(&mut self, now: Clock) -> Vec<Effect> {
+        if self.replica.basis.is_refitted && !self.is_accepted() {
+            let why = self
+                .snapshot_failure
+                .clone()
+                .unwrap_or_else(|| self.why_outgrown());
+            let why = format!(
+                "its code has other fields than the stored state, and cannot save that before it serves: {why}. \
+                 Start the previous code again. If that is gone, start this member with {ACCEPT_REPLAY}={}",
+                self.replica.at_ms()
+            );
+            return self.stop(why, vec![Effect::Close]);
+        }
+        self.replica.move_back();
+        self.begin(now, false)
     }
 
     fn save_snapshot(&mut self, snapshot: Vec<u8>) -> Vec<Effect> {

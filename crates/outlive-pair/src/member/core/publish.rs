@@ -16,10 +16,10 @@ const IN_DOUBT: &str = "its snapshot differs from the primary's although both ru
     crash may change the state. Give the members the same settings, make `apply` deterministic and \
     let `restore` read everything, or declare that the service has no stable snapshots";
 
-const FAR_MS: u64 = 60_000;
-const FAR_FROM_HOST: &str = "the pair's time differs from this host's by over a minute, and approaches it \
-    by 1 % of the time that passes. Check the host's clock. If that is right and the pair is behind, stop \
-    all members and start them again";
+/// A smaller jump of the host's clock is not worth a line in the log.
+const JUMP_MS: u128 = 10_000;
+const JUMPED: &str = "this host's clock has jumped, and the pair's time approaches it only by 1 % of the \
+    time that passes. If the clock is right now and the pair is behind, stop all members and start them again";
 
 impl<S: Service> Core<S> {
     /// Publishes the state's size. Logs when the state becomes too large for a snapshot, and when
@@ -60,13 +60,15 @@ impl<S: Service> Core<S> {
 
     /// Publishes a primary's time and the warning of its service. Both change without an event.
     pub(super) fn publish_service(&mut self) {
-        let mut warning = None;
+        let (mut warning, before_ms) = (None, self.ahead_ms.take());
         if self.node.role() == Role::Primary {
             let host = self.clock();
             let unix_ms = self.node.time_ms(host);
-            if unix_ms.abs_diff(host.unix_ms) >= FAR_MS && !std::mem::replace(&mut self.is_offset_known, true)
-            {
-                self.log_finding(FAR_FROM_HOST);
+            let ahead_ms = *self
+                .ahead_ms
+                .insert(i128::from(unix_ms) - i128::from(host.unix_ms));
+            if before_ms.is_some_and(|it| it.abs_diff(ahead_ms) >= JUMP_MS) {
+                self.log_finding(JUMPED);
             }
             let offset_ms = unix_ms.wrapping_sub(host.mono_ms);
             self.shared.clock_offset_ms.store(offset_ms, Ordering::Relaxed);
@@ -184,7 +186,9 @@ impl<S: Service> Core<S> {
         let replay = self.node.replica().replay();
         match (&before.divergence, &now.divergence) {
             // This is normal in the middle of a deploy.
-            (None, Some(why)) if replay.is_foreign() && !replay.is_alike() => self.log_finding(why),
+            (None, Some(why)) if replay.is_foreign() && !replay.is_alike() || self.node.would_drop() => {
+                self.log_finding(why)
+            }
             (None, Some(why)) => self.log_error("the member has diverged", why),
             (Some(_), None) => info!(
                 pair = self.config.pair,
@@ -202,7 +206,7 @@ impl<S: Service> Core<S> {
     fn findings(&self) -> Vec<String> {
         let replica = self.node.replica();
         let failure = self.node.snapshot_failure();
-        let dropped = replica.basis.dropped.as_ref();
+        let dropped = replica.basis.dropped.as_ref().filter(|_| !self.node.would_drop());
         let repeats_primary = self.node.role() == Role::Backup && !replica.basis.is_outdated;
         let findings = [
             failure.map(|why| {
