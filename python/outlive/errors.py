@@ -120,3 +120,10 @@ class EventsGone(NotFound):
 
 class ServiceError(Error):
     """The service raised an exception for this request."""
+
+
+class Refused(ServiceError):
+    """A command raises this to refuse a request before it has changed anything.
+
+    The pair then has nothing to undo, and the caller gets a `Refused` with the same text.
+    """

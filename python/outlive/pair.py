@@ -51,7 +51,7 @@ class Event(Generic[_Data_co]):
     """An event that is committed."""
 
     id: int
-    """Counted from 1 without gaps, and the same at every primary."""
+    """Counted from 1, and the same at every primary. Ids skip ahead after a restore."""
     data: _Data_co
     """What the command has emitted. It has the type that the state names as `EVENT`."""
 
@@ -132,7 +132,8 @@ class Pair(Generic[_State]):
         With a `key`, such as an `Idempotency-Key`, a command is carried out at most once. For the
         state's `KEYS_KEPT_FOR`, every primary repeats its first reply, and raises `KeyReused` for
         other arguments. After `timeout` seconds, the call raises `NoReply`. A command whose call
-        has timed out or was cancelled is carried out either whole or not at all.
+        has timed out or was cancelled is carried out either whole or not at all. One that raises
+        changes nothing, and its call raises `ServiceError`.
         """
         ledger, encodings = self._ledger(), self._typed()
         found = encodings.schema.method(method)
@@ -148,7 +149,8 @@ class Pair(Generic[_State]):
 
         With 0 they begin at the oldest event that is kept, and with None at the next new one. They
         end when this member stops being primary: pass the last id to the next primary. The call or
-        the iteration raises `EventsGone` if the next event is no longer kept.
+        the iteration raises `EventsGone` if the next event is no longer kept, or if a restore has
+        taken the event `after` back.
         """
         if after is not None and not 0 <= after < 2**64:
             message = f"no event has the id {after}"

@@ -77,7 +77,8 @@ class _Rehearsed(outlive.Pair[Any]):
 class Rehearsal(Closing):
     """A real pair with a typed state, on a server of its own. Use it in a `with` statement.
 
-    A command fails in it if the state can no longer be stored.
+    A command fails in it if the state can no longer be stored, or if it has changed the state
+    before it raises `Refused`.
     """
 
     def __init__(self, state: type[Any]) -> None:

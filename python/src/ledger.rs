@@ -11,7 +11,7 @@ use pyo3::types::PyString;
 use crate::arguments::duration;
 use crate::call::{Answer, Call};
 use crate::callback::Callbacks;
-use crate::errors::refused;
+use crate::errors::{raise, refused};
 use crate::local::Local;
 use crate::member::unpack;
 
@@ -54,7 +54,7 @@ impl Ledger {
         let handle = self.handle.get()?.clone();
         let call = Call::new(async move {
             let reply = handle.submit(request, key.as_deref(), is_from_consumer).await;
-            Box::new(move |py: Python<'_>| decode.call1(py, (unpack(py, &reply.map_err(refused)?)?,)))
+            Box::new(move |py: Python<'_>| decode.call1(py, (unpack(py, &reply.map_err(failed)?)?,)))
                 as Answer
         });
         call.outside(self.callbacks).within(timeout)
@@ -97,6 +97,14 @@ impl Ledger {
     fn advance(&self, seconds: f64) -> PyResult<Call> {
         let by = duration(seconds)?;
         self.call(|handle| async move { handle.advance(by).await.map(none) })
+    }
+}
+
+/// A command that was undone shows its exception as one that was not.
+fn failed(error: CallError) -> PyErr {
+    match error {
+        CallError::Failed { why } => raise("ServiceError", &why, |_| Ok(())),
+        other => refused(other),
     }
 }
 

@@ -15,7 +15,7 @@ use crate::callback::Callbacks;
 use crate::errors::{raise, refused};
 use crate::ledger::Ledger;
 use crate::local::Local;
-use crate::service::{REPLY, Service};
+use crate::service::{REFUSAL, REPLY, Service};
 
 /// One of the two processes of a pair. It becomes primary if the pair has none, and else follows
 /// the primary, ready to take over.
@@ -243,6 +243,7 @@ fn name_of(role: Role) -> &'static str {
 pub(crate) fn unpack(py: Python<'_>, reply: &[u8]) -> PyResult<Py<PyAny>> {
     match reply {
         [REPLY, reply @ ..] => Ok(PyBytes::new(py, reply).unbind().into()),
+        [REFUSAL, text @ ..] => Err(raise("Refused", &String::from_utf8_lossy(text), |_| Ok(()))),
         [_, text @ ..] => Err(raise("ServiceError", &String::from_utf8_lossy(text), |_| Ok(()))),
         [] => Err(raise(
             "ServiceError",

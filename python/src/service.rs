@@ -1,9 +1,10 @@
 //! A Python object as the service of a pair.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::panic::resume_unwind;
 
-use outlive_pair::ledger::{Effect, Program, Retention};
+use outlive_pair::ledger::{Effect, Fit, Program, Retention};
 use outlive_pair::{Journalled, Led, Moment, RestoreError, Trials, Turn};
 use pyo3::exceptions::{PyException, PyMemoryError};
 use pyo3::prelude::*;
@@ -13,9 +14,11 @@ use crate::arguments::duration;
 use crate::callback::Callbacks;
 use crate::values;
 
-/// First byte of a reply: what follows is the service's reply, or the text of its exception.
+/// First byte of a reply: what follows is the service's reply, the text of its exception, or that
+/// of an `outlive.Refused`, which needs no undoing.
 pub(crate) const REPLY: u8 = 0;
 const EXCEPTION: u8 = 1;
+pub(crate) const REFUSAL: u8 = 2;
 /// First byte of a snapshot, because no bytes stand for the state before the first request.
 const SNAPSHOT: u8 = 0;
 
@@ -141,7 +144,10 @@ impl outlive_pair::Service for Service {
 
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
         let reply = self.carry_out("apply", request, at);
-        if self.undoes { unless_raised(reply) } else { reply }
+        match reply.first() {
+            Some(&EXCEPTION) if self.undoes => undo(&reply),
+            _ => reply,
+        }
     }
 
     fn lead(&mut self, request: &[u8], turn: Turn) -> Option<Led> {
@@ -224,6 +230,7 @@ impl outlive_pair::Service for Service {
     fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
         match reply {
             [EXCEPTION, ..] => reply.split(|byte| *byte == b':').next(),
+            [REFUSAL, ..] => Some(&[REFUSAL]),
             _ if !self.compares => None,
             [REPLY, value @ ..] if self.is_typed => values::hash_in(value).or(Some(reply)),
             _ => Some(reply),
@@ -285,7 +292,11 @@ impl Program for Service {
     }
 
     fn fire(&mut self, command: &[u8], at: Moment) -> Vec<u8> {
-        unless_raised(self.carry_out("apply", command, at))
+        let reply = self.carry_out("apply", command, at);
+        match reply.first() {
+            Some(&REPLY) => reply,
+            _ => undo(&reply),
+        }
     }
 
     fn can_read(&self, command: &[u8]) -> bool {
@@ -296,6 +307,25 @@ impl Program for Service {
                 .is_truthy()
         });
         answer.unwrap_or(false)
+    }
+
+    /// The edition does not cover all types, so each load is watched.
+    fn load(&mut self, snapshot: &[u8], _is_foreign: bool) -> Result<Fit, RestoreError> {
+        outlive_pair::Service::restore(self, snapshot)?;
+        let changes = Python::attach(|py| self.state.bind(py).getattr("changes")?.extract::<Changes>());
+        changes.map(Fit::from).map_err(RestoreError::new)
+    }
+
+    fn refit(&self, command: &[u8], _is_foreign: bool) -> Option<(Vec<u8>, Fit)> {
+        let refit = |py: Python<'_>| self.state.bind(py).call_method1("refit", (command,))?.extract();
+        let refitted: PyResult<Option<(_, Changes)>> = Python::attach(refit);
+        // A timer that this code cannot read waits for other code.
+        let (command, changes) = refitted.ok()??;
+        Some((command, changes.into()))
+    }
+
+    fn shape(&self) -> u32 {
+        Python::attach(|py| self.state.bind(py).call_method0("shape")?.extract()).unwrap_or(0)
     }
 
     /// A typed state checks each snapshot while it writes that.
@@ -310,6 +340,25 @@ impl Program for Service {
     fn earlier_encoding(&self, command: &[u8]) -> Option<Vec<u8>> {
         // A command that the earlier encoding refuses has no key from that time.
         Python::attach(|py| self.state.bind(py).call_method1("as_json", (command,))?.extract()).ok()
+    }
+}
+
+/// An `outlive._typed.changes.Changes`.
+#[derive(FromPyObject)]
+struct Changes {
+    has_added: bool,
+    dropped: BTreeSet<String>,
+    is_converted: bool,
+}
+
+impl From<Changes> for Fit {
+    fn from(changes: Changes) -> Self {
+        Self {
+            is_changed: changes.has_added || !changes.dropped.is_empty(),
+            dropped: changes.dropped,
+            may_drop: changes.is_converted,
+            ..Self::default()
+        }
     }
 }
 
@@ -382,15 +431,18 @@ fn as_reply(py: Python<'_>, error: &PyErr) -> Vec<u8> {
         error.display(py);
         fail(error);
     }
+    let refused = py
+        .import("outlive.errors")
+        .and_then(|errors| errors.getattr("Refused"));
+    if refused.is_ok_and(|refused| error.is_instance(py, &refused)) {
+        return [&[REFUSAL], error.value(py).to_string().as_bytes()].concat();
+    }
     [&[EXCEPTION], error.to_string().as_bytes()].concat()
 }
 
-/// Has the pair undo the request if this reply is an exception.
-fn unless_raised(reply: Vec<u8>) -> Vec<u8> {
-    if let [EXCEPTION, text @ ..] = &reply[..] {
-        fail(&String::from_utf8_lossy(text));
-    }
-    reply
+/// Has the pair undo the request that has raised this.
+fn undo(reply: &[u8]) -> ! {
+    fail(&String::from_utf8_lossy(reply.get(1..).unwrap_or_default()))
 }
 
 /// Has the pair treat the exception like a panic of a service in Rust.

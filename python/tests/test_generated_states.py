@@ -1,7 +1,7 @@
 """A service on a pair behaves as the same classes do in one process that never stops.
 
-Each seed generates classes, values and commands. One state runs on a pair, with kills and
-switchovers in between, and the other in this thread.
+Each seed generates classes, values and commands. One state runs on a pair, with kills,
+switchovers and commands that fail halfway, and the other in this thread.
 """
 
 import dataclasses
@@ -159,6 +159,12 @@ class Shelf:
         return outer
 
     @outlive.command
+    def fail(self, slot: int, value: Any) -> None:
+        self.link(slot, (slot + 1) % SLOTS)
+        self.later(slot, self.put(slot, value))
+        raise LookupError
+
+    @outlive.command
     def later(self, slot: int, value: Any) -> None:
         outlive.emit(value)
         outlive.schedule("put", 3600, self.put, slot, value)
@@ -188,6 +194,9 @@ def test_a_pair_behaves_like_one_process(seed, monkeypatch):
                 pair.advance(3600)
                 events.append(described(value, {}))
                 alone.put(slot, value)
+            elif step % 12 == 5:
+                with pytest.raises(outlive.ServiceError, match="LookupError"):
+                    pair.call(Shelf.fail, slot, value, key=str(step + 1))
             else:
                 method, given = pick([(Shelf.put, value), (Shelf.link, pick(range(SLOTS)))])
                 replies = [pair.call(method, slot, given, key=str(step)) for _ in range(2)]

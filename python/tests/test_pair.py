@@ -320,7 +320,7 @@ def test_mistakes_are_named(caplog):
         pair.advance(HOUR)
         assert "the command of a timer has raised" in caplog.text
         pair.kill()
-        assert (pair.call(Till.read), len(pair.events())) == (1, 1), "only the timer is undone"
+        assert (pair.call(Till.read), len(pair.events())) == (0, 0), "all of them are undone"
 
 
 def test_a_conversion_that_fails_is_logged_with_its_line(caplog):
@@ -339,16 +339,64 @@ def test_a_conversion_that_fails_is_logged_with_its_line(caplog):
     assert 'return old["mistyped"]' in caplog.text
 
 
-def test_an_exception_can_undo_its_command_with_its_events():
+def test_an_exception_undoes_its_command_with_its_events_unless_the_state_declines():
     @dataclass
-    class Undoing(Careless):
-        UNDO_EXCEPTIONS = True
+    class Keeping(Careless):
+        UNDO_EXCEPTIONS = False
 
-    with Rehearsal(Undoing) as pair:
-        with pytest.raises(outlive.ServiceError):
+    with Rehearsal(Careless) as pair:
+        with pytest.raises(outlive.ServiceError, match=r"^KeyError"):
             pair.call(Careless.fail, key="k")
         assert pair.call(Till.add, 5, key="k") == 5
         assert pair.events() == [outlive.Event(1, Added(5))]
+        pair.deploy(Keeping)
+        with pytest.raises(outlive.ServiceError, match=r"^KeyError"):
+            pair.call(Careless.fail)
+        pair.kill()
+        assert (pair.call(Till.read), len(pair.events())) == (6, 2)
+
+
+class Overdrawn(outlive.Refused):
+    pass
+
+
+@dataclass
+class Strict(Till):
+    loads: ClassVar = []
+
+    def __post_init__(self):
+        self.loads.append(None)
+
+    @outlive.command
+    def take(self, amount: int, too_early: str = "") -> None:
+        if too_early == "event":
+            outlive.emit(Added(0))
+        self.total += too_early == "change"
+        if amount > self.total:
+            message = f"there are only {self.total}"
+            raise Overdrawn(message)
+        self.total -= amount
+
+
+def test_a_refusal_loads_nothing_and_is_the_reply_to_its_key(member):
+    with member("a", Strict) as first, member("b", Strict) as second:
+        first.call(Till.add, 5).wait()
+        loads = len(Strict.loads)
+        with pytest.raises(outlive.Refused, match=r"^there are only 5$"):
+            first.call(Strict.take, 7, key="k").wait()
+        assert (first.call(Till.add, 5).wait(), len(Strict.loads)) == (10, loads)
+        first.member._crash().wait()  # noqa: SLF001
+        second.member.serving().wait()
+        with pytest.raises(outlive.Refused, match=r"^there are only 5$"):
+            second.call(Strict.take, 7, key="k").wait()
+
+
+def test_a_refusal_that_follows_a_change_is_named_and_undone():
+    with Rehearsal(Strict) as pair:
+        for too_early in "event", "change":
+            with pytest.raises(outlive.ServiceError, match="refuse earlier"):
+                pair.call(Strict.take, 7, too_early)
+        assert (pair.call(Till.read), pair.events()) == (0, [])
 
 
 class Cents(BaseModel):

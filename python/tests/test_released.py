@@ -259,7 +259,7 @@ def test_the_status_names_a_value_that_keeps_a_state_in_json(
         return state
 
     monkeypatch.setattr(json_codec.Json, "read_state", with_lock)
-    monkeypatch.setattr(shapes._Model, "_has_usual_size", lambda _: False)  # noqa: SLF001
+    monkeypatch.setattr(shapes._Model, "_has_usual_names", lambda _: False)  # noqa: SLF001
     with serving("8794acb7-typed", "128MiB", tmp_path) as server:
         command(server, "--retry-for", "50s", "upgrade", "finish", "--yes")
         with outlive.Pair("book", Book, address="a", session=server.connect()) as book:

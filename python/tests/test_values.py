@@ -9,12 +9,15 @@ import subprocess
 import sys
 import threading
 from collections import OrderedDict, defaultdict, deque
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from decimal import Decimal
 from functools import cached_property, partial
+from pathlib import PurePosixPath
 from random import Random
-from typing import Annotated, Any, ClassVar, Generic, TypeVar
+from typing import Annotated, Any, ClassVar, Generic, NamedTuple, TypeVar
+from weakref import WeakKeyDictionary
 
+import pydantic_core
 import pytest
 from pydantic import (
     AfterValidator,
@@ -30,6 +33,7 @@ from pydantic import (
 import outlive
 from outlive import _command
 from outlive._outlive import _hash_value
+from outlive._typed.changes import Changes, watch
 from outlive._typed.names import Names
 from outlive._typed.values import Values
 from outlive.testing import Rehearsal
@@ -309,6 +313,82 @@ def test_a_deploy_may_renumber_an_enum_and_add_a_default_that_is_converted():
     with pytest.raises(TypeError, match="`CANCELLED = ITS_NEW_NAME`"):
         values.read(written)
     assert values.read_as_dicts(written, 0)[0]["state"] == 2
+
+
+def values_with(kind):
+    """Return the values of a program with this class, which may be one of several of its name."""
+    kind.__module__, kind.__qualname__ = __name__, kind.__name__
+    return Values(Names(Books, [kind]))
+
+
+def deployed(value, kind):
+    return watch(values_with(kind).read, values_with(type(value)).write(value)[0])
+
+
+class Whole:
+    def __set_name__(self, owner, name):
+        self.name = f"_{name}"
+
+    def __get__(self, item, owner=None):
+        return getattr(item, self.name, 100)
+
+    def __set__(self, item, value):
+        setattr(item, self.name, int(value))
+
+
+def item_with(*names):
+    members = {"__annotations__": dict.fromkeys(names, int), **{it: Whole() for it in names}}
+    return dataclass(type("Item", (), members))
+
+
+def test_a_field_with_a_descriptor_keeps_its_value_or_is_refused():
+    item = item_with("price")
+    assert deployed(item(7), item) == (item(7), Changes())
+    of_0_5_0 = b"\x93\xa5:Item\xc0\x81\xa6_price\x07"
+    assert watch(values_with(item).read, of_0_5_0) == (item(7), Changes())
+    added, changes = deployed(item(7), item_with("price", "fee"))
+    assert (vars(added), changes) == ({"_price": 7, "_fee": 100}, Changes(has_added=True))
+    assert deployed(item(7), item_with("cost"))[1].dropped == {'the field "Item.price"'}
+
+    prices = WeakKeyDictionary()
+    outside = make_dataclass("Item", ["price"], eq=False)
+    outside.price = property(prices.get, prices.__setitem__)
+    with pytest.raises(TypeError, match="let its descriptor keep the value"):
+        values_with(outside).write(outside(7))
+
+
+def test_a_class_of_another_kind_is_refused_and_its_conversion_gets_the_values():
+    as_tuple = NamedTuple("Seat", [("row", int), ("number", int)])  # noqa: UP014
+    as_record = make_dataclass("Seat", [("row", int, 0), ("number", int, 0)])
+    as_dict = type("Seat", (dict,), {})
+    fields = {"row": 3, "number": 4}
+    for old, new, given in [
+        (as_tuple(3, 4), as_record, (3, 4)),
+        (as_record(3, 4), as_tuple, fields),
+        (as_dict(fields), as_record, fields),
+    ]:
+        with pytest.raises(TypeError, match="`Seat` was another kind of class"):
+            deployed(old, new)
+        written = values_with(type(old)).write(old)[0]
+        assert values_with(new).read_as_dicts(written, 0) == given
+    gone = values_with(as_tuple).write(as_tuple(3, 4))[0].replace(b"Seat", b"Gone")
+    assert values_with(as_record).read_as_dicts(gone, 0) == (3, 4)
+
+
+def test_a_load_tells_a_private_attribute_with_a_new_name_from_a_transient_one():
+    def counter(name):
+        members = {"__module__": __name__, "__annotations__": {name: int}, name: 1}
+        return type("Counter", (BaseModel,), members)
+
+    _, changes = deployed(counter("_next")(), counter("_following"))
+    assert changes.dropped == {'the field "Counter._next"'}
+    assert deployed(Cached(), Cached)[1] == Changes()
+
+
+def test_a_librarys_class_has_its_public_name_and_is_found_by_a_private_one():
+    names = Names(Books, [])
+    assert names.of(pydantic_core.Url) == "pydantic_core:Url"
+    assert names.find("pathlib._local:PurePosixPath") is PurePosixPath
 
 
 def test_a_conversion_keeps_classes_and_shared_objects():

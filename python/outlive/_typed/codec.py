@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from pydantic import ConfigDict, TypeAdapter, ValidationError
 
 from outlive._outlive import _hash_value
+from outlive._typed.changes import note_version
 from outlive._typed.names import Names, field_types
 from outlive._typed.schema import Encoding, Method, Schema, misfit
 from outlive._typed.values import Values
@@ -38,7 +39,8 @@ class Exact(Encoding):
         super().__init__(schema)
         methods = schema.methods.values()
         annotations = [kind for it in methods for kind in (it.reply, *it.parameters.values())]
-        self._values = Values(Names(schema.state, [schema.event, *annotations]))
+        self.names = Names(schema.state, [schema.event, *annotations])
+        self._values = Values(self.names)
         self._event = _conversion(schema.event, "an event")
         self._arguments = {
             (it.name, name): _conversion(kind, f"the arguments of `{it.name}` in `{name}`")
@@ -48,11 +50,15 @@ class Exact(Encoding):
 
     def write_call(self, method: Method, arguments: dict[str, Any]) -> bytes:
         converted = {name: self._arguments[method.name, name](it) for name, it in arguments.items()}
-        return self._write((method.name, converted))
+        return self.rewrite_call(method.name, converted)
 
     def read_call(self, written: bytes) -> tuple[str, dict[str, Any]]:
         name, arguments = self._values.read(written, _HASHED_BYTES)
         return name, arguments
+
+    def rewrite_call(self, name: str, arguments: dict[str, Any]) -> bytes:
+        """Encode what `read_call` has returned. No validator runs again."""
+        return self._write((name, arguments))
 
     def write_reply(self, method: Method, reply: object) -> bytes:  # noqa: ARG002
         return self._write(reply)
@@ -74,6 +80,7 @@ class Exact(Encoding):
 
     def read_state(self, snapshot: bytes) -> Any:  # noqa: ANN401
         version = int.from_bytes(snapshot[len(SNAPSHOT) : _HEAD_BYTES - len(_STATE)])
+        note_version(version, self.schema.version)
         with _without_collector():
             if not self.schema.converts(version):
                 return self._values.read(snapshot, _HEAD_BYTES)
@@ -90,6 +97,10 @@ class Exact(Encoding):
                 old.update(fields)
                 new = old
             return self._values.read(self._values.write(new)[0])
+
+    def dump_state(self, state: object) -> bytes:
+        """Return bytes that differ after any change of this very object."""
+        return self._values.write(state)[0]
 
     def hash_state(self, state: object) -> tuple[int, int, int]:
         """Return the two hashes that members compare, and the size of the state."""

@@ -40,7 +40,9 @@ def command(method: _Method) -> _Method:
     """Mark a method that changes the state.
 
     Both members run it, so it may depend on the state, its arguments and `outlive.now()`, and on
-    nothing else. An exception reaches the caller as `ServiceError`, and undoes nothing.
+    nothing else. An exception reaches the caller as `ServiceError`, and the primary undoes the
+    command by loading its state again. To refuse a request without that pause, raise
+    `outlive.Refused` before any change.
     """
     return _mark(method, "command")
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 import sys
+import zlib
 from contextlib import suppress
 from functools import reduce
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args, get_origin, get_type_hints
 
@@ -20,6 +22,9 @@ class Names:
 
     The state's own module is empty too, and its package is a leading dot. So the names hold if that
     module runs as `__main__`, and if a test imports two versions of a program side by side.
+
+    A library's class has the name of the public module that exports it. Private modules come and go
+    between versions, as `pathlib._local` has in Python 3.13.
     """
 
     def __init__(self, state: type, annotations: Iterable[object]) -> None:
@@ -35,6 +40,13 @@ class Names:
         is_installed = not INSTALLED.isdisjoint(Path(file).parts)
         return package != self._package and (is_installed or package in sys.stdlib_module_names)
 
+    def checksum_of_fields(self) -> int:
+        """Return a checksum of the names of the fields in all annotated classes."""
+        fields = (
+            getattr(it, "__dataclass_fields__", None) or field_types(it) for it in self._annotated
+        )
+        return zlib.crc32(repr(sorted(map(sorted, fields))).encode())
+
     def of(self, item: Any) -> str:  # noqa: ANN401
         """Return the name under which `find` returns this class or function."""
         module = _imported_name(item.__module__)
@@ -42,6 +54,8 @@ class Names:
             module = ""
         elif module.startswith(f"{self._package}."):
             module = module.removeprefix(self._package)
+        elif self.is_library(item) and item in _exported(_public(module), item.__qualname__):
+            module = _public(module)
         name = "" if item is self._state else f"{module}:{item.__qualname__}"
         with suppress(TypeError):
             found = self.find(name)
@@ -80,12 +94,10 @@ class Names:
         yield from in_module(self._annotated)
         for imported in self._state.__module__, module, "__main__":
             if _imported_name(imported) == module:
-                with suppress(KeyError, TypeError):
-                    yield reduce(
-                        lambda it, part: vars(it)[part], qualified.split("."), sys.modules[imported]
-                    )
+                yield from _exported(imported, qualified)
         # A class that a function has defined is in no module. The newest one counts.
         yield from reversed(in_module(_subclasses([object])))
+        yield from _exported(_public(module), qualified)
         if len(moved := named(_subclasses(self._annotated))) == 1:
             yield moved[0]
 
@@ -124,6 +136,20 @@ def _imported_name(module: str) -> str:
         return module
     main = sys.modules[module]
     return main.__spec__.name if main.__spec__ else Path(getattr(main, "__file__", module)).stem
+
+
+def _public(module: str) -> str:
+    """Return the public module to which a private one belongs by its name."""
+    top, *parts = module.split(".")
+    return ".".join([top.lstrip("_"), *takewhile(lambda it: not it.startswith("_"), parts)])
+
+
+def _exported(module: str, qualified: str) -> list[Any]:
+    """Return what has this name in a module that is imported, or nothing."""
+    try:
+        return [reduce(lambda it, part: vars(it)[part], qualified.split("."), sys.modules[module])]
+    except (KeyError, TypeError):
+        return []
 
 
 def _subclasses(classes: Iterable[type]) -> Iterator[type]:

@@ -7,8 +7,10 @@ import logging
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from outlive._typed.changes import Changes, watch
 from outlive._typed.effects import TURN, Effect, Turn
 from outlive._typed.schema import QUERY, TIMER, Encoding, Method, Schema
+from outlive.errors import Refused
 from outlive.service import Service
 
 try:
@@ -32,6 +34,10 @@ _SETTINGS = {
 }
 # The format level from which values are stored exactly.
 _EXACT_LEVEL = 5
+_UNDONE = (
+    "a command has raised an exception, and all calls wait while it is undone: to refuse a "
+    "request, raise `outlive.Refused` before any change"
+)
 
 
 class Encodings:
@@ -55,11 +61,12 @@ class Encodings:
 class Program(Service):
     """Use `Program.of` to get the class for one state."""
 
+    undo_exceptions = True
     encodings: ClassVar[Encodings]
     decimals: ClassVar[decimal.Context]
     """That of the code which has created the pair. A member's threads would have the default."""
     outlive_is_rehearsed: ClassVar[bool]
-    """Each command fails if the state cannot be stored afterwards."""
+    """A command fails if the state cannot be stored afterwards, or if its refusal comes late."""
     outlive_retention: ClassVar[tuple[float | None, int | None, int | None]]
     """Seconds for keys, bytes for keys and bytes for events. None stands for the default."""
 
@@ -89,6 +96,8 @@ class Program(Service):
         self._effects: list[Effect] = []
         # It is replicated with the state. The first snapshot, command or primary decides it.
         self._encoding: Encoding | None = None
+        self.changes = Changes()
+        """Those of `restore`."""
 
     def adopt_level(self, level: int) -> bool:
         """Choose the encoding of a new primary. Return whether it must begin with a snapshot.
@@ -113,10 +122,12 @@ class Program(Service):
         if self._encoding is not self.encodings.exact:
             self._adopt(self.encodings.of(request, 1))
         try:
-            reply = self._call(request, at, self._effects)
-        except Exception:
+            reply = self._command(request, at)
+        except Exception as error:
             if request.startswith(TIMER):
                 _LOG.exception("the command of a timer has raised an exception")
+            elif self.undo_exceptions and not isinstance(error, Refused):
+                _LOG.exception(_UNDONE)
             raise
         if self.outlive_is_rehearsed:
             self.snapshot()
@@ -138,6 +149,20 @@ class Program(Service):
             return False
         return True
 
+    def refit(self, request: bytes) -> tuple[bytes, Changes] | None:
+        """Encode a timer's command again, if reading it adds or drops fields of its arguments."""
+        exact = self.encodings.exact
+        if self.encodings.of(request, 1) is not exact:
+            return None
+        with self._decimals_of(exact):
+            call, changes = watch(exact.read_call, request[1:])
+        is_changed = changes.has_added or changes.dropped
+        return (request[:1] + exact.rewrite_call(*call), changes) if is_changed else None
+
+    def shape(self) -> int:
+        """Return what tells this code from that with other fields."""
+        return self.encodings.exact.names.checksum_of_fields()
+
     def as_json(self, request: bytes) -> bytes:
         """Encode a request as release 0.4.0 did, to compare it with a key from that time."""
         return request[:1] + self.encodings.json.write_call(
@@ -156,7 +181,7 @@ class Program(Service):
         encoding = self.encodings.of(snapshot)
         try:
             with self._decimals_of(encoding):
-                self._state = encoding.read_state(snapshot)
+                self._state, self.changes = watch(encoding.read_state, snapshot)
         except Exception:
             # The member's own message names no line of `from_previous`.
             _LOG.exception("the state cannot be restored")
@@ -165,6 +190,21 @@ class Program(Service):
 
     def _adopt(self, encoding: Encoding) -> None:
         self._encoding = self.encodings.present = encoding
+
+    def _command(self, request: bytes, at: float) -> bytes:
+        """Only a test can afford to check all of the state after a refusal."""
+        dump = self.encodings.exact.dump_state if self.outlive_is_rehearsed else lambda _: b""
+        before = dump(self._state)
+        try:
+            return self._call(request, at, self._effects)
+        except Refused as refusal:
+            if self._effects or dump(self._state) != before:
+                message = (
+                    "the command has changed something before it has raised `Refused`: refuse "
+                    "earlier, or raise another exception"
+                )
+                raise RuntimeError(message) from refusal
+            raise
 
     def _call(self, request: bytes, at: float, effects: list[Effect] | None) -> bytes:
         method, arguments = self.encodings.of(request, 1).read_request(request)

@@ -13,10 +13,14 @@ from __future__ import annotations
 import copy
 import copyreg
 import dataclasses
+import logging
 import operator
+import re
 import sys
+from contextlib import suppress
 from enum import Enum
 from functools import cache, cached_property, reduce
+from pathlib import PurePath
 from types import FunctionType, MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 from zoneinfo import ZoneInfo
@@ -24,20 +28,23 @@ from zoneinfo import ZoneInfo
 from pydantic import BaseModel, TypeAdapter
 from pydantic_core import PydanticUndefined
 
+from outlive._typed.changes import note_added, note_dropped
+
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container
+    from collections.abc import Callable, Collection
 
     from outlive._typed.names import Names
 
 Parts = tuple[Any, dict[str, Any] | None, Any, dict[str, Any] | None]
 _NEW, _CALL = 0, 1
 _REDUCING = ("__reduce__", "__reduce_ex__")
-# The only functions that a load calls, by package and name. Their classes have no other way.
-_FUNCTIONS = {
-    ("re", "_compile"),
-    ("logging", "getLogger"),
-    ("numpy", "scalar"),
-    ("numpy", "_reconstruct"),
+# The only functions that a load calls, by package and name. Their classes have no other way. Each
+# is found through public names, because the private ones differ between versions.
+_FUNCTIONS: dict[tuple[str, str], Callable[[], Any]] = {
+    ("re", "_compile"): lambda: re.compile,
+    ("logging", "getLogger"): lambda: logging.getLogger,
+    ("numpy", "scalar"): lambda: sys.modules["numpy"].float64().__reduce__()[0],
+    ("numpy", "_reconstruct"): lambda: sys.modules["numpy"].empty(0).__reduce__()[0],
 }
 _set = object.__setattr__
 
@@ -45,8 +52,8 @@ _set = object.__setattr__
 class Shape:
     """The way in which the objects of one class are stored."""
 
-    usual_size: int | None = None
-    """An object with so many entries in its `__dict__` has only fields, and needs no `split`."""
+    usual_names: frozenset[str] | None = None
+    """An object with exactly these in its `__dict__` has only fields, and needs no `split`."""
     is_model = False
 
     def __init__(self, kind: Any, name: str) -> None:  # noqa: ANN401
@@ -55,8 +62,8 @@ class Shape:
     def split(self, value: Any) -> Parts:  # noqa: ANN401
         raise NotImplementedError
 
-    def create(self, arguments: Any) -> object:  # noqa: ANN401, ARG002
-        return object.__new__(self.kind)
+    def create(self, arguments: Any) -> object:  # noqa: ANN401
+        raise NotImplementedError
 
     def fill(self, value: Any, fields: dict[str, Any], rest: Any, hidden: Any) -> None:  # noqa: ANN401
         """Complete what `create` has returned, unless the object has only arguments."""
@@ -172,8 +179,9 @@ class Record(Shape):
         self._omitted = _omitted(kind)
         self._fields = self._compared() - self._omitted
         self._is_plain = self._fields == self._declared.keys()
-        if self._is_plain and self._has_usual_size():
-            self.usual_size = len(self._fields)
+        self._descriptors = {name for name in self._fields if _has_descriptor(kind, name)}
+        if self._is_plain and self._has_usual_names():
+            self.usual_names = frozenset(self._fields)
 
     def _declarations(self) -> dict[str, Any]:
         return {it.name: it for it in dataclasses.fields(self.kind)}
@@ -181,7 +189,7 @@ class Record(Shape):
     def _compared(self) -> set[str]:
         return set(self._declared)
 
-    def _has_usual_size(self) -> bool:
+    def _has_usual_names(self) -> bool:
         has_slots = any(getattr(it, "__slots__", None) for it in self.kind.__mro__)
         return not has_slots and all(it.init for it in self._declared.values())
 
@@ -190,15 +198,57 @@ class Record(Shape):
         if own.keys() == self._fields:
             return None, own, None, None
         fields, hidden = self._parted(own)
+        if self._descriptors and not hidden:
+            self._check_descriptors(value, own)
         return None, fields, frozenset(self._fields - fields.keys()) or None, hidden
 
+    def create(self, arguments: Any) -> object:  # noqa: ANN401
+        if arguments is not None and arguments != (_NEW,):
+            raise other_kind(self.name)
+        return object.__new__(self.kind)
+
     def fill(self, value: object, fields: dict[str, Any], rest: Any, hidden: Any) -> None:  # noqa: ANN401
-        if hidden or not self._is_plain or fields.keys() != self._fields:
-            fields = self._completed(fields, rest or (), hidden or {})
-        if self.usual_size is None:
+        if rest or hidden or not self._is_plain or fields.keys() != self._fields:
+            self._fill_unusual(value, fields, self._absent(rest), hidden or {})
+        elif self.usual_names is None:
             _assign(value, fields)
         else:
             value.__dict__.update(fields)
+
+    def _fill_unusual(
+        self, value: object, fields: dict[str, Any], absent: frozenset[str], hidden: dict[str, Any]
+    ) -> None:
+        new = self._descriptors.difference(fields, absent)
+        if new and (undeclared := fields.keys() - self._declared.keys()):
+            # Release 0.5.0 has stored the attributes of descriptors in place of their fields.
+            hidden |= {name: fields.pop(name) for name in undeclared}
+            absent, new = absent | new, set()
+        whole = self._completed(fields, absent, hidden)
+        _assign(value, {name: it for name, it in whole.items() if name not in new})
+        for name in new:
+            _set(value, name, whole[name])
+
+    def _check_descriptors(self, value: object, own: dict[str, Any]) -> None:
+        """Refuse an object whose descriptor keeps its value somewhere else."""
+        twin = self.create(None)
+        _assign(twin, own)
+        for name in self._descriptors - own.keys():
+            had, has = getattr(value, name, None), getattr(twin, name, None)
+            with suppress(ValueError):
+                if had is not has and had != has and had == getattr(value, name, None):
+                    message = (
+                        f"the field `{name}` of `{self.kind.__name__}` cannot be stored: let its "
+                        "descriptor keep the value in an attribute of the object"
+                    )
+                    raise TypeError(message)
+
+    def _absent(self, rest: Any) -> frozenset[str]:  # noqa: ANN401
+        """Name the fields that the object may have lacked. Its class may have been no record."""
+        if isinstance(rest, frozenset):
+            return rest
+        if rest not in (None, (None, (), {})):
+            raise other_kind(self.name)
+        return frozenset()
 
     def _parted(self, own: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any] | None]:
         fields = {name: it for name, it in own.items() if name in self._fields}
@@ -208,10 +258,13 @@ class Record(Shape):
         return fields, others or None
 
     def _completed(
-        self, fields: dict[str, Any], absent: Container[str], hidden: dict[str, Any]
+        self, fields: dict[str, Any], absent: Collection[str], hidden: dict[str, Any]
     ) -> dict[str, Any]:
-        """Return all attributes. `absent` names fields that the stored object may have lacked."""
+        """Return all attributes, and note how they differ from the stored ones."""
         stored, whole = hidden | fields, {}
+        # A descriptor's field is absent, and has its value among the hidden attributes.
+        known = {*fields, *absent} if hidden else set(fields)
+        note_dropped(self.kind, known.difference(self._declared, self._omitted))
         for name, declared in self._declared.items():
             if name in stored:
                 whole[name] = stored[name]
@@ -219,6 +272,7 @@ class Record(Shape):
                 continue
             elif (default := _default(declared, whole)) is not dataclasses.MISSING:
                 whole[name] = self._validated(declared, default)
+                self._note_default(name, hidden)
             elif name in self._fields:
                 message = (
                     f"the data lacks the field `{name}` of `{self.kind.__name__}`: give that a "
@@ -226,6 +280,14 @@ class Record(Shape):
                 )
                 raise TypeError(message)
         return whole | hidden
+
+    def _note_default(self, name: str, hidden: dict[str, Any]) -> None:
+        if name in self._omitted:
+            return
+        note_added()
+        if name not in self._fields:
+            # A private attribute may have a new name. No code would read the old one again.
+            note_dropped(self.kind, hidden.keys() - self._declared.keys())
 
     def _validated(self, declared: Any, default: object) -> object:  # noqa: ANN401, ARG002
         return default
@@ -259,7 +321,7 @@ class _Model(Record):
     def _compared(self) -> set[str]:
         return {name for name, it in self.kind.model_fields.items() if not it.exclude}
 
-    def _has_usual_size(self) -> bool:
+    def _has_usual_names(self) -> bool:
         return not self._has_extra
 
     def _validated(self, declared: Any, default: object) -> object:  # noqa: ANN401
@@ -277,9 +339,10 @@ class _Model(Record):
 
     def fill(self, value: Any, fields: dict[str, Any], rest: Any, hidden: Any) -> None:  # noqa: ANN401
         given, extra, private = set(fields), None, None
-        if hidden or self.usual_size is None or given != self._fields:
+        rest = rest and self._absent(rest)
+        if hidden or self.usual_names is None or given != self._fields:
             if self._has_extra:
-                extra = {name: it for name, it in fields.items() if name not in self._declared}
+                extra = {name: fields.pop(name) for name in [*fields] if name not in self._declared}
             fields = self._completed(fields, rest or (), hidden or {})
             given = given.union(hidden or ()).intersection(self._public).union(extra or ())
             if names := self.kind.__private_attributes__:
@@ -316,6 +379,7 @@ class _Reduced(Shape):
             name: next((getattr(it, name) for it in bases if name in vars(it)), None)
             for name in ("__new__", "__init__", "append", "__setitem__")
         }
+        self._is_reduced_by_library = all(map(names.is_library, definers))
         self._is_tried = False
 
     def split(self, value: Any) -> Parts:  # noqa: ANN401
@@ -332,6 +396,9 @@ class _Reduced(Shape):
         elif make is not self.kind:
             function = ":".join(getattr(make, it, None) or "" for it in ("__module__", "__name__"))
             arguments = function, *given
+        elif isinstance(value, PurePath) and self._is_reduced_by_library:
+            # Its own arguments differ between versions of Python.
+            arguments = _CALL, *value.parts
         elif isinstance(value, set | frozenset):
             # Its own arguments are a list, whose order would differ between members.
             arguments = _CALL, frozenset(value)
@@ -349,13 +416,15 @@ class _Reduced(Shape):
             fields = {name: it for name, it in own if name not in self._omitted}
         return arguments, fields, (state, tuple(items or ()), dict(entries or ())), None
 
-    def create(self, arguments: tuple[Any, ...]) -> object:
+    def create(self, arguments: object) -> object:
+        if not isinstance(arguments, tuple):
+            raise other_kind(self.name)
         way, *given = arguments
         if isinstance(way, str):
             module, _, name = way.partition(":")
-            if (module.partition(".")[0], name) not in _FUNCTIONS:
+            if not (find := _FUNCTIONS.get((module.partition(".")[0], name))):
                 raise _refusal(self.kind)
-            return getattr(sys.modules[module], name)(*given)
+            return find()(*given)
         may_be_new = not given or hasattr(self.kind, "__getnewargs__")
         if not (self._is_called if way == _CALL else may_be_new):
             raise _refusal(self.kind)
@@ -380,6 +449,12 @@ def _definer(kind: type, method: str) -> type | None:
     return next((it for it in kind.__mro__ if method in vars(it)), None)
 
 
+def _has_descriptor(kind: type, name: str) -> bool:
+    """Tell whether code, and not a slot or the `__dict__`, takes what is assigned to a field."""
+    member = vars(_definer(kind, name) or object).get(name)
+    return hasattr(type(member), "__set__") and type(member) is not MemberDescriptorType
+
+
 def _omitted(kind: type) -> set[str]:
     """Name the attributes that are not stored. Queries fill caches in the primary alone."""
     members = (member for it in kind.__mro__ for member in vars(it).items())
@@ -401,6 +476,16 @@ def _assign(value: object, attributes: dict[str, Any]) -> None:
             _set(value, name, it)
         elif own is not None:
             own[name] = it
+        else:
+            note_dropped(kind, [name])
+
+
+def other_kind(name: str) -> TypeError:
+    """Return the error for an object whose class has no place for what was stored."""
+    return TypeError(
+        f"`{name.partition(':')[2]}` was another kind of class when its objects were stored: keep "
+        "it as it was, or raise VERSION and convert them"
+    )
 
 
 def _refusal(kind: type) -> TypeError:

@@ -6,7 +6,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from outlive._outlive import _read_value, _write_value
-from outlive._typed.shapes import Parts, Record, Shape, UnknownMemberError, shape_of
+from outlive._typed.shapes import Parts, Record, Shape, UnknownMemberError, other_kind, shape_of
 
 if TYPE_CHECKING:
     from outlive._typed.names import Names
@@ -38,14 +38,17 @@ class Values:
         return value
 
     def read_as_dicts(self, written: bytes, start: int) -> Any:  # noqa: ANN401
-        """As `read`, but dataclasses, models and objects of unknown classes become `Stored`."""
+        """As `read`, but dataclasses, models and objects of unknown classes become `Stored`.
+
+        A named tuple whose class is gone, or is no longer one, becomes a tuple.
+        """
 
         def shape_named(name: str) -> Shape:
             try:
                 shape = self._shape_named(name)
             except TypeError:
                 return _AsDict(None, name)
-            return _AsDict(shape.kind, name) if isinstance(shape, Record) else shape
+            return _AsDict(shape.kind, name) if isinstance(shape, Record) else _Either(shape)
 
         def failed(error: Exception) -> object:
             return error.value if isinstance(error, UnknownMemberError) else _Missing(error)
@@ -86,12 +89,32 @@ class _AsDict(Shape):
         return None, dict(value), unset or None, hidden
 
     def create(self, arguments: object) -> object:
-        # The member of an enum that is gone becomes its value.
-        return arguments[1] if isinstance(arguments, list) else self.kind()
+        if isinstance(arguments, list):
+            # The member of an enum that is gone becomes its value.
+            return arguments[1]
+        return arguments[1:] if isinstance(arguments, tuple) and arguments[1:] else self.kind()
 
-    def fill(self, value: Stored, fields: dict[str, Any], rest: object, hidden: object) -> None:
-        value.update(fields)
+    def fill(self, value: object, fields: dict[str, Any], rest: object, hidden: object) -> None:
+        state, items, entries = rest if isinstance(rest, tuple) else (None, (), {})
+        if items or not isinstance(value, Stored) or not isinstance(state, dict | None):
+            raise other_kind(self.name)
+        value.update(fields | (state or {}) | entries)
         value.outlive_others = rest, hidden
+
+
+class _Either(Shape):
+    """A class that is no record. It was one if an object has no arguments."""
+
+    def __init__(self, present: Shape) -> None:
+        super().__init__(present.kind, present.name)
+        self._present, self._former = present, _AsDict(None, present.name)
+
+    def create(self, arguments: object) -> object:
+        return (self._former if arguments is None else self._present).create(arguments)
+
+    def fill(self, value: object, fields: dict[str, Any], rest: object, hidden: object) -> None:
+        shape = self._former if isinstance(value, Stored) else self._present
+        shape.fill(value, fields, rest, hidden)
 
 
 class _Missing:

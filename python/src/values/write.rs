@@ -1,6 +1,7 @@
 //! Writes a value.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 use std::rc::Rc;
 
 use pyo3::exceptions::{PyTypeError, PyValueError};
@@ -22,7 +23,7 @@ pub(super) fn write_value<'py>(value: &Any<'py>, shape: Any<'py>) -> PyResult<(B
         to: ByteBuf::new(),
         shape,
         shapes: Vec::new(),
-        ids: HashMap::new(),
+        ids: HashMap::default(),
         has_ended: Vec::new(),
         is_cyclic: false,
     };
@@ -36,7 +37,7 @@ struct Writer<'py> {
     /// A state has few classes.
     shapes: Vec<Rc<Shape<'py>>>,
     /// By the addresses of the objects. It holds those, so that no later one gets the same address.
-    ids: HashMap<usize, (usize, Any<'py>)>,
+    ids: HashMap<usize, (usize, Any<'py>), BuildHasherDefault<AddressHasher>>,
     /// By id.
     has_ended: Vec<bool>,
     is_cyclic: bool,
@@ -47,18 +48,13 @@ struct Writer<'py> {
 struct Shape<'py> {
     kind: Any<'py>,
     name: String,
-    usual_size: Option<usize>,
+    usual_names: Option<Bound<'py, PyFrozenSet>>,
     is_model: bool,
     split: Any<'py>,
 }
 
 impl<'py> Writer<'py> {
     fn value(&mut self, value: &Any<'py>, depth: usize) -> PyResult<()> {
-        self.element(value, depth, false)
-    }
-
-    /// A tuple or a frozen set has no id, so its elements are met as often as it occurs.
-    fn element(&mut self, value: &Any<'py>, depth: usize, is_in_tuple: bool) -> PyResult<()> {
         if depth > MOST_DEPTH {
             let text = format!("values are nested over {MOST_DEPTH} deep: refer to objects by their keys");
             return Err(PyValueError::new_err(text));
@@ -73,16 +69,14 @@ impl<'py> Writer<'py> {
             return self.collection(FROZEN_SET, value, depth);
         }
         let id = self.has_ended.len();
-        if is_in_tuple || may_be_shared(value) {
-            let known = self.ids.entry(value.as_ptr().addr());
-            let known = known.or_insert_with(|| (id, value.clone())).0;
-            if known != id {
-                self.is_cyclic |= !self.has_ended[known];
-                self.head(REFERENCE, 1)?;
-                return encode::write_uint(&mut self.to, known as u64)
-                    .map(drop)
-                    .map_err(failed);
-            }
+        let known = self.ids.entry(value.as_ptr().addr());
+        let known = known.or_insert_with(|| (id, value.clone())).0;
+        if known != id {
+            self.is_cyclic |= !self.has_ended[known];
+            self.head(REFERENCE, 1)?;
+            return encode::write_uint(&mut self.to, known as u64)
+                .map(drop)
+                .map_err(failed);
         }
         self.has_ended.push(false);
         if let Ok(dict) = value.cast_exact::<PyDict>() {
@@ -134,10 +128,7 @@ impl<'py> Writer<'py> {
         // A shape runs Python code, during which another thread may change the collection.
         let elements = elements.try_iter()?.collect::<PyResult<Vec<_>>>()?;
         self.head(tag, elements.len())?;
-        let is_tuple = matches!(tag, TUPLE | FROZEN_SET);
-        elements
-            .iter()
-            .try_for_each(|it| self.element(it, depth + 1, is_tuple))
+        elements.iter().try_for_each(|it| self.value(it, depth + 1))
     }
 
     fn entries(&mut self, dict: &Bound<'py, PyDict>, depth: usize) -> PyResult<()> {
@@ -184,12 +175,17 @@ impl<'py> Shape<'py> {
     /// What `split` returns for a record that has exactly its fields. Most objects of a large state
     /// are such records, and a call of Python would take most of their time.
     fn usual_parts(&self, object: &Any<'py>) -> PyResult<Option<Parts<'py>>> {
-        let (py, Some(size)) = (object.py(), self.usual_size) else {
+        let (py, Some(names)) = (object.py(), &self.usual_names) else {
             return Ok(None);
         };
-        let fields = object.getattr(intern!(py, "__dict__"))?;
+        let (fields, size) = (object.getattr(intern!(py, "__dict__"))?, names.len());
         if fields.len()? != size {
             return Ok(None);
+        }
+        for (name, _) in fields.cast::<PyDict>()? {
+            if !names.contains(name)? {
+                return Ok(None);
+            }
         }
         let mut unset = Vec::new();
         if self.is_model {
@@ -207,11 +203,24 @@ impl<'py> Shape<'py> {
     }
 }
 
-/// Whether more refers to it than its container and the walk. Most objects of a large state need
-/// no entry among the ids, which would take much of their time.
-#[expect(deprecated, reason = "its replacement is unsafe")]
-fn may_be_shared(value: &Any<'_>) -> bool {
-    value.get_refcnt() > 2
+/// No caller chooses addresses, and the default hasher would take much of a large state's time.
+#[derive(Default)]
+struct AddressHasher(u64);
+
+impl Hasher for AddressHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|byte| self.write_usize((*byte).into()));
+    }
+
+    fn write_usize(&mut self, address: usize) {
+        self.0 = (self.0 ^ address as u64)
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            .rotate_left(32);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 fn length(count: usize) -> PyResult<u32> {
