@@ -168,7 +168,7 @@ impl Replacement {
         (staying.len() >= wanted(region, role)).then_some(staying)
     }
 
-    /// The last member of a role that has enough others, or a mirror on a unit that is only to vote.
+    /// The last member of a role that has enough others, or a mirror on a unit that only votes.
     /// The region has another rule now, or a unit that was to be emptied is used again after all.
     fn surplus_member(&self, region: &KnownRegion) -> Option<UnitId> {
         let mut members = members_of(region).to_vec();

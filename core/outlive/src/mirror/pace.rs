@@ -22,7 +22,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Notes a flush. `others` is the time of the slower one of two other mirrors, if there are two.
+    /// Notes a flush. `others` is the time of the slower of two other mirrors, if there are two.
     pub(super) fn observe(&mut self, took: Duration, others: Option<Duration>, now: Instant) {
         if self.took(now).is_none() {
             *self = Self::default();

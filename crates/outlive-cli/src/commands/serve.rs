@@ -76,8 +76,8 @@ pub(crate) struct Serve {
     /// arguments with `ps`, so prefer the file or the variable
     #[arg(long, value_name = "TOKEN", env = "OUTLIVE_JOIN", hide_env_values = true)]
     join: Option<String>,
-    /// Join as a small host that only votes: it gets no mirrors, no manager and no context file, nor
-    /// the key of the site's authority. It remembers that
+    /// Join as a small host that only votes: it gets no mirrors, no manager and no context file,
+    /// nor the key of the site's authority. It remembers that
     #[arg(long, conflicts_with_all = ["new_site", "peer", "recover"])]
     witness: bool,
     /// Another host of this site, by its new --site, for when the others have new addresses too;

@@ -52,8 +52,8 @@ impl Mirrors {
         }
     }
 
-    /// Marks a mirror as late if its flushes are [steadily slower](super::super::pace) than those of
-    /// two others. While a member is replaced, the manager needs all of them in sync.
+    /// Marks a mirror as late if its flushes are [steadily slower](super::super::pace) than those
+    /// of two others. While a member is replaced, the manager needs all of them in sync.
     pub(super) fn note_flush(&mut self, index: usize, since: Instant) {
         let (now, timely) = (Instant::now(), self.timely());
         let others = timely.without(Members::one(index));

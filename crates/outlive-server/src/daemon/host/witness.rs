@@ -129,7 +129,7 @@ impl Joining {
         })
     }
 
-    /// Installs the unit's certificate. Only with `may_replace` can it take an earlier host's place.
+    /// Installs the unit's certificate. Only with `may_replace` can it take another host's place.
     fn certify(
         &self,
         config: &HostConfig,
