@@ -2,6 +2,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use nix::time::ClockId;
+
 use crate::machine::Clock;
 
 pub(super) fn read() -> Clock {
@@ -13,8 +15,11 @@ pub(super) fn read() -> Clock {
 
 /// The clock of leases and of the pair's time. It cannot be set, and goes on in a suspend.
 pub(super) fn since_boot() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    Duration::try_from(time).expect("the host has started before now")
+    // It is read through the C library, which the simulation replaces.
+    ClockId::CLOCK_BOOTTIME
+        .now()
+        .expect("Linux has this clock")
+        .into()
 }
 
 pub(super) fn boot_ms() -> u64 {
