@@ -350,6 +350,7 @@ fn recover_under_a_primary(minimum: &str, alone: fn(&World, &mut redis::Client) 
     let _joined = join_two([&d, &e], &ready);
     eventually(|| ask(&c.world, &["status"]).matches(" in sync").count() == 3);
     set(&mut client, "mirrored");
+    ask(&d.world, &["region", "mirror", "cache", "--min-copies", "2"]);
     [primary, third].into_iter().for_each(Process::kill);
     ask(&d.world, &["region", "show", "cache"]);
     let (_successor, mut client) = start_member(&d.world);

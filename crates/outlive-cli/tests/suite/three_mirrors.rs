@@ -77,7 +77,9 @@ fn one_command_gives_three_mirrors_to_all_regions_that_fit() {
     writeln!(lines, "order").unwrap();
     writer.json_line();
 
-    world.fails(&["region", "mirror", "--all"], FAILURE, "not changed: wide");
+    let converted = world.run(&["region", "mirror", "--all"]);
+    assert_eq!(converted.code, FAILURE, "{}", converted.stderr);
+    assert!(converted.stderr.ends_with("not changed: wide\n"));
     eventually(|| rule(world, "orders") == (3, 2));
     assert_eq!([rule(world, "single"), rule(world, "wide")], [(1, 1), (2, 1)]);
     writeln!(lines, "order").unwrap();
